@@ -3,19 +3,19 @@ description: Installs the client, logs in, shows the plan, and deploys a stack f
 
 inputs:
   address:
-    description: The cluster's address, as `shoal user add` prints it (shoal://HOST:PORT/PIN). It is no secret.
+    description: The cluster's address, as `shoal user add` prints it (shoal://HOST:PORT/PIN). It is not a secret.
     required: true
   stack:
     description: The name of the stack. It is needed unless `target` gives it.
   target:
-    description: One of the `x-targets` of the Compose file. The cluster is that of `address` in any case.
+    description: One of the `x-targets` of the Compose file. `address` still selects the cluster.
   release-key:
-    description: The public key with which Shoal's releases are signed. The notes of each release have it.
+    description: The public key with which Shoal's releases are signed. It is listed in the release notes.
     required: true
   token:
     description: "A token from `shoal token create`. Without one, the job logs in by OIDC, and needs `id-token: write`."
   user:
-    description: The user to log in as, if the job fits several.
+    description: The user to log in as, if the job matches several users.
   command:
     description: "`deploy`, `plan` to change nothing, or `remove`."
     default: deploy
@@ -24,16 +24,16 @@ inputs:
   expires:
     description: Makes the stack a preview, which is removed this long after its last deployment, such as `3d`.
   variables:
-    description: "Whose values count if the job has a `.env`, an env file or a secret's file that differs from the cluster's: `local` or `stored`."
+    description: "Which values to use if the job's `.env`, env file or secret file differs from what the cluster has stored: `local` or `stored`."
   arguments:
     description: Further arguments of `shoal stack deploy`, one on each line.
   working-directory:
-    description: The folder of the project.
+    description: The project's directory.
     default: .
   version:
     description: The version of the client. The default is that of this action.
   release-url:
-    description: The address under which the files of that release are. The default is this action's repository.
+    description: The base URL of that release's files. The default is this action's repository.
 
 outputs:
   url:

@@ -20,7 +20,7 @@ add_traefik() {
 in_docker() { inside manager1 env DOCKER_HOST=unix:///run/docker.sock "$@"; }
 # `visit PORT PATH [OPTION…]`
 visit() { inside manager1 curl -fsS --noproxy '*' -m 60 -H 'Host: blog.test' "http://$address:$1/$2" "${@:3}"; }
-# `rate PORT PATH` prints the requests a second of eight visitors, and fails if one request does.
+# `rate PORT PATH` prints the requests a second of eight clients, and fails if one request does.
 rate() {
     inside manager1 wrk -t 1 -c 8 -d 3 --timeout 10 -H 'Host: blog.test' "http://$address:$1/$2" |
         awk '/Non-2xx|Socket errors/ { exit 1 } /^Requests\/sec/ { print int($2) }'

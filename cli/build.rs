@@ -15,11 +15,25 @@ fn main() -> io::Result<()> {
         // index.
         println!("cargo::rustc-link-arg-bins=-Wl,--no-eh-frame-hdr");
     }
+    let files = page_files()?;
+    if is("PROFILE", "release") {
+        if files.is_empty() {
+            println!("cargo::warning=this build has no dashboard: run `cargo xtask web` first");
+        }
+        let features = env::var("CARGO_CFG_TARGET_FEATURE").unwrap_or_default();
+        let is_server = env!("CARGO_PKG_NAME") == "shoal-cli" && is("CARGO_CFG_TARGET_OS", "linux");
+        if is_server && !features.contains("crt-static") {
+            println!(
+                "cargo::warning=this build is not static, so it may not run on other machines: \
+                 unset RUSTFLAGS, and use `cargo xtask install`"
+            );
+        }
+    }
     let out = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default());
-    fs::write(out.join("page_files.rs"), format!("&[{}]", page_files()?.concat()))
+    fs::write(out.join("page_files.rs"), format!("&[{}]", files.concat()))
 }
 
-/// The workspace's folder, seen from that of the package.
+/// The workspace's directory, seen from that of the package.
 fn root() -> &'static Path {
     Path::new(if env!("CARGO_PKG_NAME") == "shoal-portable" { "../.." } else { ".." })
 }

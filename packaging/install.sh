@@ -61,7 +61,7 @@ main() {
         fail "you can't write to $dir: name another folder, as in 'sh install.sh ~/bin'"
     fi
 
-    # Beside its place, so that one rename replaces a program that may be running.
+    # Written next to the destination, so that one rename replaces a program that may be running.
     stage=$(mktemp -d "$dir/.shoal.XXXXXX")
     trap 'rm -rf "$stage"' EXIT
     trap 'exit 130' HUP INT TERM

@@ -11,6 +11,12 @@ case $1 in
     # names, and rustdoc calls all of its tests `rust_out`.
     shift
     case ${1##*/} in *-???????????????? | rust_out) ;; *) exec "$@" ;; esac
+    # The workspace's only default member is shoal-cli, so that `cargo run` and `cargo build` work.
+    if [ "${CARGO_PKG_NAME:-}" = shoal-cli ] && [ -z "${NEXTEST:-}" ]; then
+        # shellcheck disable=SC2016 # The backticks are plain text.
+        echo 'NOTE: plain `cargo test` runs only the few tests of shoal-cli, out of several thousand.
+Run `cargo xtask fast` for the pure tests, or `sudo -E cargo xtask test` for those on real hosts.' >&2
+    fi
     ;;
 --inside)
     shift
@@ -23,9 +29,13 @@ case $1 in
     ;;
 esac
 
-[ "$(id -u)" != 0 ] || exec unshare --net --mount "$0" --inside "$@"
+# Root can't create namespaces in a container without privileges.
+if [ "$(id -u)" = 0 ]; then
+    if [ -n "${SHOAL_UNSEALED:-}" ] && ! unshare --net --mount "$0" --inside true 2>/dev/null; then exec "$@"; fi
+    exec unshare --net --mount "$0" --inside "$@"
+fi
 
-# A user namespace lends the rights for the set-up. The command keeps its user, and gets none of them.
+# A user namespace grants the capabilities for the set-up. The command keeps its user, and gets none of them.
 as_user='unshare --map-current-user --keep-caps --net --mount'
 if $as_user "$0" --inside true 2>/dev/null; then
     exec $as_user "$0" --inside setpriv --inh-caps=-all --ambient-caps=-all "$@"
@@ -34,6 +44,6 @@ fi
 cat >&2 <<'END'
 failed to close the network for the tests: that needs iproute2, and either root or user namespaces.
 On Ubuntu, allow those with: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-The pure tests use only loopback, and can do without: SHOAL_UNSEALED=1 cargo xtask fast
+The pure tests use only loopback, and can do without: run `cargo xtask fast`, or set SHOAL_UNSEALED=1
 END
 exit 1

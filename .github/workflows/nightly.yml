@@ -1,6 +1,6 @@
 name: Nightly
 
-# The lanes that `.ci/run` has no time for, each on a machine of its own.
+# The test suites that `.ci/run` has no time for, each on a machine of its own.
 on:
   schedule:
     - cron: "17 2 * * *"

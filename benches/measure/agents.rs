@@ -58,7 +58,7 @@ async fn series(hosts: &Hosts, agents: usize) -> Result<()> {
     let before = (used(hosts, &MANAGERS)?, fleet.cpu_time().await?);
     let tasks = fill(&api, &mut fleet, agents * SERVICES_PER_AGENT).await?;
     print_cpu_since(before, hosts, &MANAGERS, &mut fleet).await?;
-    println!("  the longest wait of an agent for a processor: {}", fleet.ask("tell lag").await?);
+    println!("  the longest wait of an agent for a CPU: {}", fleet.ask("tell lag").await?);
     per_one("task", all, at_rest(hosts).await?, tasks);
     requests(&api).await?;
     lose_leader(hosts, &api, &mut fleet, tasks).await?;
@@ -182,7 +182,7 @@ async fn lose_leader(hosts: &Hosts, api: &Api, fleet: &mut Fleet, tasks: usize) 
     Ok(())
 }
 
-/// The upper half of the processors that this program may use, as a list for `taskset`.
+/// The upper half of the CPUs that this program may use, as a list for `taskset`.
 fn half_of_the_cpus() -> Result<String> {
     let allowed = sched_getaffinity(Pid::this())?;
     let all = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu) == Ok(true));
@@ -200,8 +200,8 @@ pub(crate) struct Fleet {
 impl Fleet {
     pub(crate) fn start(hosts: &Hosts, addr: &str, token: &str) -> Result<Self> {
         let own = std::env::current_exe()?.display().to_string();
-        // Real agents have processors of their own. In a queue behind busy managers, they would
-        // miss their heartbeats. With this priority on all processors, they would leave the
+        // Real agents have CPUs of their own. In a queue behind busy managers, they would
+        // miss their heartbeats. With this priority on all CPUs, they would leave the
         // managers no time to answer them.
         let cpus = half_of_the_cpus()?;
         let argv =

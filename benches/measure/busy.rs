@@ -1,4 +1,4 @@
-//! A cluster on a machine with no processor to spare: no leader may change, no node may be taken
+//! A cluster on a machine with no CPU to spare: no leader may change, no node may be taken
 //! for lost.
 
 use crate::api::{Api, Sleepers, list};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// Threads that do nothing but keep processors busy, at ordinary priority.
+/// Threads that do nothing but keep CPUs busy, at ordinary priority.
 const SPINNERS: usize = 8;
 /// Tasks of the service.
 const REPLICAS: usize = 10;

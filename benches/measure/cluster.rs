@@ -35,7 +35,7 @@ pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<
 }
 
 /// The Docker Swarm that `SHOAL_BENCH_SWARM` names, if any. In a network, its services use `dnsrr`,
-/// because Swarm's virtual addresses need IPVS in the kernel.
+/// because Swarm's virtual IPs need IPVS in the kernel.
 fn rival(on_network: bool) -> Result<Option<Subject>> {
     let Ok(sockets) = std::env::var("SHOAL_BENCH_SWARM") else {
         return Ok(None);

@@ -1,7 +1,7 @@
 //! One `create` after another on an overlay that every node has a task in, and the list of all
 //! services right afterwards.
 //!
-//! The new services have no tasks. Shoal's have virtual addresses. Swarm's have none, since those
+//! The new services have no tasks. Shoal's have virtual IPs. Swarm's have none, since those
 //! need IPVS in the kernel.
 
 use crate::api::{Api, Sleepers, list};

@@ -98,11 +98,11 @@ async fn series(hosts: &Hosts, times: usize) -> Result<()> {
 fn write_context(dir: &Path) -> Result<()> {
     std::fs::write(dir.join("Dockerfile"), DOCKERFILE)?;
     std::fs::write(dir.join("dependencies"), "one two three four five")?;
-    for folder in ["src", "assets"] {
-        std::fs::create_dir(dir.join(folder))?;
+    for directory in ["src", "assets"] {
+        std::fs::create_dir(dir.join(directory))?;
         for number in 0..SOURCE_FILES {
-            let text = format!("{folder:7}{number:3}").repeat(SOURCE_FILE_BYTES / 10);
-            std::fs::write(dir.join(folder).join(number.to_string()), text)?;
+            let text = format!("{directory:7}{number:3}").repeat(SOURCE_FILE_BYTES / 10);
+            std::fs::write(dir.join(directory).join(number.to_string()), text)?;
         }
     }
     Ok(())

@@ -14,7 +14,7 @@ use shoal_agent::{
     Agent, AgentClock, AgentDisk, AgentHandle, AgentOptions, RuntimeError, TaskRuntime,
 };
 use shoal_model::network::{WireGuardBackend, WireGuardDescription};
-use shoal_model::rank::MemoryKill;
+use shoal_model::task::priority::MemoryKill;
 use shoal_model::{Availability, ContainerId, NodeDescription, Resources, Task, Timestamp};
 use shoal_transport::{Endpoint, EndpointOptions, IdentityHandle, JoinToken, NodeKey, join};
 use std::collections::BTreeSet;
@@ -113,7 +113,7 @@ async fn start(number: usize, manager: SocketAddr, token: &JoinToken) -> Result<
     let endpoint = Endpoint::bind(any, identity.clone(), EndpointOptions::outgoing())?;
     let ask = || join(&endpoint, manager, token, &key, Availability::Active, JOIN_MAX);
     let mut joined = ask().await;
-    // This process shares the processors with the managers, and may itself be too late for a
+    // This process shares the CPUs with the managers, and may itself be too late for a
     // handshake.
     for _ in 1..JOIN_ATTEMPTS {
         if joined.is_err() {
@@ -142,7 +142,7 @@ async fn start(number: usize, manager: SocketAddr, token: &JoinToken) -> Result<
                 port: 51_820,
                 backend: WireGuardBackend::Userspace,
             }),
-            feature_level_max: shoal_model::level::FEATURE_LEVEL,
+            feature_level_max: shoal_model::cluster::level::FEATURE_LEVEL,
             ..NodeDescription::default()
         },
     };

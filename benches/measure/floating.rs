@@ -1,4 +1,4 @@
-//! The machine with a floating address dies: how long until curl on another machine gets an answer
+//! The machine with a floating IP dies: how long until curl on another machine gets an answer
 //! again. keepalived, with its defaults, moves an address between the same proxies.
 
 use crate::api::until;
@@ -28,9 +28,9 @@ pub(crate) async fn measure(times: Option<usize>) -> Result<()> {
     let times = times.unwrap_or(TIMES);
     println!("min / median / max");
     for (case, what, who) in [
-        (Case::Follower, "holder dies", "shoal"),
-        (Case::Leader, "holder and leader dies", "shoal"),
-        (Case::Keepalived, "holder dies", "keepalived"),
+        (Case::Follower, "owner dies", "shoal"),
+        (Case::Leader, "owner and leader dies", "shoal"),
+        (Case::Keepalived, "owner dies", "keepalived"),
     ] {
         let mut took = Series::default();
         for round in 0..times {
@@ -71,7 +71,7 @@ async fn outage(hosts: &mut Hosts, case: Case, phase: Duration) -> Result<Durati
         Ok((has_it && answers(hosts).await?).then_some(()))
     })
     .await?;
-    // A new holder repeats its announcements for five seconds. The measurement is of one at rest.
+    // A new owner repeats its announcements for five seconds. The measurement is of one at rest.
     tokio::time::sleep(Duration::from_secs(6) + phase).await;
     let start = Instant::now();
     hosts.host(victim)?.strike()?;

@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use serde_json::json;
 use std::time::{Duration, Instant};
 
-/// The numbers of services in the network. They have a virtual address and no task.
+/// The numbers of services in the network. They have a virtual IP and no task.
 const SIZES: [usize; 3] = [10, 1_000, 3_000];
 const NODES: u8 = 5;
 const TIMES: usize = 20;

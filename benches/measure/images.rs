@@ -105,9 +105,7 @@ async fn series(hosts: &Hosts, bytes: u64, times: usize) -> Result<()> {
                 0 => String::new(),
                 tenths => format!("; sent {}.{} MB", tenths / 10, tenths % 10),
             };
-            println!(
-                "{operation}, {name}: {wall}; processor {cpu:.2?}; peak {peak} MiB{sent}{ratio}"
-            );
+            println!("{operation}, {name}: {wall}; CPU {cpu:.2?}; peak {peak} MiB{sent}{ratio}");
         }
     }
     Ok(())
@@ -226,11 +224,11 @@ async fn make_image(shoal: &Tool, dir: &Path, bytes: u64) -> Result<()> {
     let mut files = files.into_iter().enumerate();
     let mut base = IMAGE;
     for layer in 0..LAYERS {
-        let folder = dir.join(format!("layer{layer}"));
+        let directory = dir.join(format!("layer{layer}"));
         let mut copied = 0;
         while copied < bytes / LAYERS {
             let (number, file) = files.next().context("this machine has too few files")?;
-            let group = folder.join((number / 100).to_string());
+            let group = directory.join((number / 100).to_string());
             std::fs::create_dir_all(&group)?;
             copied += std::fs::copy(file, group.join(number.to_string()))?;
         }

@@ -6,7 +6,7 @@
 //! cargo xtask bench cluster [network] [TIMES]  a service created and removed, in a network across hosts or in none:
 //!                                       3 managers, 2 workers
 //! cargo xtask bench failover [TIMES]    hosts killed and cut off
-//! cargo xtask bench floating [TIMES]    the holder of a floating address killed; needs keepalived and curl
+//! cargo xtask bench floating [TIMES]    the owner of a floating IP killed; needs keepalived and curl
 //! cargo xtask bench busy [SECONDS]      leader changes and lost nodes beside threads that spin; there should be none
 //! cargo xtask bench run [TIMES]         single containers, and memory at rest
 //! cargo xtask bench images [small] [TIMES]  commit, save, load, push and pull of 250 MB; needs docker-registry and skopeo
@@ -71,7 +71,7 @@ mod stack;
 
 use anyhow::{Context as _, Result, bail};
 
-/// The agents of `fleet` share the processors with their managers, so they get the daemon's
+/// The agents of `fleet` share the CPUs with their managers, so they get the daemon's
 /// allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

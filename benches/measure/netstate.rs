@@ -27,7 +27,7 @@ const CREATED_AT_A_TIME: usize = 8;
 const CHANGES: usize = 10;
 /// This long without a change counts as being at rest.
 const REST: Duration = Duration::from_millis(500);
-/// The network, with room for all.
+/// The network, with enough addresses for all services.
 const NETWORK: &str = "wide";
 
 pub(crate) async fn measure(services: Option<usize>) -> Result<()> {

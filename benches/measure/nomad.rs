@@ -124,7 +124,7 @@ fn settings(dir: &Path, docker: &Api) -> Value {
         "client": {
             "enabled": true,
             "network_interface": "lo",
-            // Nomad can't find out the speed of every virtual processor.
+            // Nomad can't find out the speed of every virtual CPU.
             "cpu_total_compute": 4_000,
             "gc_max_allocs": 10_000,
             "gc_disk_usage_threshold": 100,

@@ -198,7 +198,7 @@ async fn memory(hosts: &Hosts, containers: usize) -> Result<()> {
     if containers == 0 { Ok(()) } else { shims(hosts, &when) }
 }
 
-/// The shims of worker1: the processes with a bundle below its folder.
+/// The shims of worker1: the processes with a bundle below its directory.
 fn shims(hosts: &Hosts, when: &str) -> Result<()> {
     let dir = hosts.host("worker1")?.dir.display().to_string();
     let pids = with_arguments(|words| {

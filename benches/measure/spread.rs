@@ -123,7 +123,7 @@ async fn time(name: &str, hosts: &Hosts, api: &Api, image: &str) -> Result<()> {
     api.remove_service("spread").await
 }
 
-/// Nine hosts share this machine's processors. With slower links the result depends less on them.
+/// Nine hosts share this machine's CPUs. With slower links the result depends less on them.
 fn link_mbit() -> f64 {
     std::env::var("SHOAL_BENCH_LINK_MBIT").ok().and_then(|text| text.parse().ok()).unwrap_or(100.0)
 }

@@ -2,7 +2,7 @@
 
 use crate::damage;
 use crate::engine::Ending;
-use crate::entrance;
+use crate::ingress_nodes;
 use crate::rebalancing::{self, MoveWatch};
 use crate::routes;
 use crate::stacks::{self, StackWatch};
@@ -91,11 +91,11 @@ impl Watch {
                 }
             }
         }
-        self.judge_unexplained_ends(world);
+        self.evaluate_unexplained_ends(world);
     }
 
-    /// Like [`Self::look`], for a run that judges its tasks by the guarantees. It only checks that
-    /// the stores are consistent, and that the nodes' networks follow them.
+    /// Like [`Self::look`], for a run that checks its tasks against the guarantees. It only checks
+    /// that the stores are consistent, and that the nodes' networks follow them.
     pub(crate) fn look_at_consistency(&mut self, world: &World, now: Duration) {
         for number in world.candidates() {
             self.look_at_store(world, number, now);
@@ -112,7 +112,7 @@ impl Watch {
             && let Some(state) = self.states.get(&version)
         {
             routes::check_applied(world, number, &applied, state);
-            entrance::check_applied(world, number, &applied, state);
+            ingress_nodes::check_applied(world, number, &applied, state);
         }
     }
 
@@ -125,9 +125,10 @@ impl Watch {
         self.states.last_key_value().map_or(0, |(version, _)| *version)
     }
 
-    /// A leader that is shutting down can't be looked at, but still sends its last decisions. So an
-    /// end without a reason is judged once more, by the next state that any manager shows.
-    fn judge_unexplained_ends(&mut self, world: &World) {
+    /// A leader that is shutting down can't be inspected, but still sends its last decisions. So a
+    /// task that stops for no known reason is checked again, against the next state that any
+    /// manager shows.
+    fn evaluate_unexplained_ends(&mut self, world: &World) {
         let newest = self.newest_version();
         let due = Vec::from_iter(self.unexplained_ends.extract_if(.., |(seen, ..)| *seen < newest));
         for (_, node, task) in due {
@@ -377,7 +378,7 @@ pub fn unwell(world: &World) -> Vec<String> {
     unwell.extend(stacks::unwell(state));
     unwell.extend(volumes::unwell(state));
     unwell.extend(rebalancing::unwell(state));
-    unwell.extend(entrance::unwell(state));
+    unwell.extend(ingress_nodes::unwell(state));
     // The checks of routes and networks cost more than all others together, so they run only once
     // the others pass.
     if unwell.is_empty() {

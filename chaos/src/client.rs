@@ -10,10 +10,10 @@ use shoal_model::control::request::{
     CreateNetwork, CreateService, GetService, RemoveService, UpdateService,
 };
 use shoal_model::network::{NetworkAttachment, NetworkSpec};
+use shoal_model::primitives::schedule::{Overlap, Schedule};
+use shoal_model::primitives::zone::Zone;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::spec::{EndpointMode, Job, OnPartition, UpdateOrder};
-use shoal_model::zone::Zone;
 use shoal_model::{NetworkId, Service, ServiceId, ServiceMode, ServiceSpec};
 use shoal_transport::CallError;
 use std::collections::BTreeMap;

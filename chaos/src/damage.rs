@@ -1,5 +1,5 @@
-//! Damage to a manager's Raft files, and the checks that it is healed, and that no sound log is
-//! taken for damaged.
+//! Damage to a manager's Raft files, and the checks that it is repaired, and that no intact log is
+//! mistaken for a damaged one.
 
 use crate::disk::MemoryDisk;
 use crate::milestone::Milestone;
@@ -24,8 +24,8 @@ pub(crate) struct Victim {
 pub(crate) fn inflict(world: &World, victim: Victim, random: &mut StdRng) -> &'static str {
     let machine = world.machine(victim.number);
     let disk = &machine.disk;
-    let folder = machine.data_root.join("raft");
-    let segment = last_segment(disk, &folder.join(format!("log-{}", victim.raft_id)));
+    let directory = machine.data_root.join("raft");
+    let segment = last_segment(disk, &directory.join(format!("log-{}", victim.raft_id)));
     let at = random.random_range(0..BLOCK_BYTES);
     match random.random_range(0..6) {
         0 => {
@@ -45,12 +45,12 @@ pub(crate) fn inflict(world: &World, victim: Victim, random: &mut StdRng) -> &'s
             "no last segment"
         }
         4 => {
-            disk.lose(&folder.join("member"));
+            disk.lose(&directory.join("member"));
             "no member record"
         }
         _ => {
-            disk.lose(&folder);
-            "no folder"
+            disk.lose(&directory);
+            "no directory"
         }
     }
 }

@@ -118,7 +118,7 @@ impl MemoryDisk {
         self.crash(|| 0);
     }
 
-    /// The next sync fails, and what it should have made durable is in doubt.
+    /// The next sync fails, and the data that it covered may or may not be durable.
     pub fn fail_next_sync(&self) {
         self.lock().fail_syncs = 1;
     }
@@ -138,7 +138,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Removes a file or a folder from the device, after everything that was written has reached
+    /// Removes a file or a directory from the device, after everything that was written has reached
     /// it.
     pub(crate) fn lose(&self, path: &Path) {
         let mut files = self.write_back();
@@ -156,7 +156,8 @@ impl MemoryDisk {
         files
     }
 
-    /// The files and folders in a folder, sorted. A folder exists while there is a file below it.
+    /// The files and directories in a directory, sorted. A directory exists while there is a file
+    /// below it.
     pub(crate) fn names_in(&self, path: &Path) -> Vec<String> {
         let files = self.lock();
         let below = files.names.keys().filter_map(|name| name.strip_prefix(path).ok());
@@ -203,7 +204,7 @@ impl Disk for MemoryDisk {
             files.names.insert(to.to_owned(), id);
             return Ok(());
         }
-        // A folder. Its new name is durable at once.
+        // A directory. Its new name is durable at once.
         let moved = files
             .names
             .iter()

@@ -16,11 +16,12 @@ use shoal_agent::runtime::{
     ContainerChange, ContainerPhase, Exit, Finding, Found, Health, Running,
 };
 use shoal_agent::{RuntimeError, TaskRuntime};
-use shoal_model::probe::{Check, ProbeKind};
-use shoal_model::rank::MemoryKill;
+use shoal_model::primitives::fencing;
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::OnPartition;
-use shoal_model::{ContainerId, ServiceId, Task, TaskId, Timestamp, fence};
+use shoal_model::spec::probe::{Check, ProbeKind};
+use shoal_model::task::priority::MemoryKill;
+use shoal_model::{ContainerId, ServiceId, Task, TaskId, Timestamp};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -74,7 +75,7 @@ struct Deadline {
 
 impl Deadline {
     fn new(kill_at: u64) -> Self {
-        let grace = fence::grace(Duration::from_nanos(kill_at.saturating_sub(boottime_ns())));
+        let grace = fencing::grace(Duration::from_nanos(kill_at.saturating_sub(boottime_ns())));
         let signal_at = kill_at - u64::try_from(grace.as_nanos()).unwrap_or(0);
         Self { signal_at: Some(signal_at), kill_at }
     }
@@ -169,8 +170,8 @@ impl FakeEngine {
     /// A task never gets an empty volume or replaced data in the place of its own.
     fn check_volumes(&self, task: &Task) -> Result<(), RuntimeError> {
         for used in &task.volumes {
-            let stamp = self.with_volumes(|disk| disk.local.get(&used.name)?.stamp);
-            if stamp.is_some_and(|stamp| used.is_replaced(stamp.volume_id, stamp.epoch)) {
+            let marker = self.with_volumes(|disk| disk.local.get(&used.name)?.marker);
+            if marker.is_some_and(|marker| used.is_replaced(marker.volume_id, marker.epoch)) {
                 let reason = format!("volume `{}` is outdated", used.name);
                 return Err(RuntimeError::Withheld { reason });
             }

@@ -5,7 +5,7 @@ use crate::world::{CANDIDATES, CERTIFICATE_LIFE, CLIENT, LEAVER, NODES, Outage, 
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use shoal_model::ingress::INGRESS_LABEL;
+use shoal_model::route::proxy::INGRESS_LABEL;
 use std::collections::BTreeSet;
 use turmoil::Sim;
 

@@ -1,18 +1,18 @@
 //! Deterministic simulation: a whole cluster in one process, from one seed.
 //!
 //! The nodes' lifecycle, managers and agents are the real ones, and so are keys, certificates and
-//! their files. The fakes are the seams: the disks of Raft and the agent ([`MemoryDisk`],
+//! their files. These parts are replaced by fakes: the disks of Raft and the agent ([`MemoryDisk`],
 //! [`RecordDisk`]), the network ([`SimulatedLink`] over turmoil's TCP), the clocks
 //! ([`SimulatedClock`]), the containers ([`FakeEngine`]) and the overlay ([`FakeOverlay`]). The
 //! nodes' part in operations on volumes is simulated too, by the rules of
 //! [`shoal_volumes::orders`]. Nothing here starts a thread or asks the machine for the time.
 //!
-//! * [`small`]: short schedules of operations and faults on a small cluster, judged by the
+//! * [`small`]: short schedules of operations and faults on a small cluster, checked against the
 //!   guarantees. They run on `hosts` and `wires`, because turmoil can't pause a host, and their
 //!   containers run a `program`.
 //! * [`simulate`]: the large scenario on ten nodes: seeded faults, then healing, then a check that
 //!   everything has recovered.
-//! * [`simulate_console`]: machines are cloned, and their disks are put back to snapshots.
+//! * [`simulate_console`]: machines are cloned, and their disks are reverted to snapshots.
 //! * [`simulate_days`]: a year without faults, in which nothing may grow or expire.
 //! * [`simulate_wrong_clocks`]: releases during which clocks jump by a day.
 //! * [`World`]: the state that outlives a crash, and outside observations of it.
@@ -20,12 +20,13 @@
 //! * [`Milestone`]: what every large run must reach.
 //!
 //! `client` changes services and their routes, and `operator` changes nodes. `stacks`,
-//! `rebalancing`, `entrance` and `volumes` each have the users and the checks for their part, and
-//! `routes` checks what the ingress nodes know. `damage` damages a manager's log, and checks that
-//! it is replaced.
+//! `rebalancing`, `ingress_nodes` and `volumes` each contain the users and the checks for their
+//! part, and `routes` checks what the ingress nodes know. `damage` damages a manager's log, and
+//! checks that it is replaced.
 #![forbid(unsafe_code)]
 
 mod api;
+mod catalog;
 pub mod checks;
 mod client;
 mod clock;
@@ -33,10 +34,9 @@ mod console;
 mod damage;
 mod disk;
 mod engine;
-mod entrance;
 mod faults;
 mod hosts;
-mod ledger;
+mod ingress_nodes;
 mod machine;
 mod milestone;
 mod network;

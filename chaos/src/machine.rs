@@ -1,4 +1,4 @@
-//! Plugs a simulated machine into the seams of the node's lifecycle.
+//! Implements, for a simulated machine, the interfaces that the node's lifecycle needs.
 
 use crate::clock::SeededIds;
 use crate::network::{SimulatedLink, serve};

@@ -10,7 +10,7 @@ pub enum Milestone {
     /// A version has completed, and has removed a service.
     StackPruned,
     StackRolledBack,
-    /// A deployment has failed, and has taken its services back by itself.
+    /// A deployment has failed, and has rolled its services back automatically.
     StackReversed,
     StackRemoved,
     /// A task has written to a volume's data after a move. The other milestones of volumes likewise
@@ -18,7 +18,7 @@ pub enum Milestone {
     VolumeMoved,
     VolumeRestored,
     VolumeReset,
-    /// The operator has said that the holder is off.
+    /// The operator has confirmed that the primary node is off.
     VolumeFailedOverByHand,
     VolumeFailedOverByItself,
     /// An ingress node has had a route that leads to a task.

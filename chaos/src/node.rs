@@ -9,7 +9,7 @@ use crate::world::{CERTIFICATE_LIFE, LEAVER, World, host};
 use shoal_api::{InitOptions, JoinOptions, LocalState};
 use shoal_daemon::{Lifecycle, NodeOptions, join_token};
 use shoal_model::cluster::Redacted;
-use shoal_model::id::BootId;
+use shoal_model::primitives::id::BootId;
 use shoal_model::rpc::RpcError;
 use shoal_model::{Availability, ClusterSpec};
 use shoal_store::consensus::{Leadership, WallClock as _};

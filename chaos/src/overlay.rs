@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use shoal_agent::{NetworkSink, SinkError};
-use shoal_model::netstate::{EndpointId, NetState};
+use shoal_model::messages::netstate::{EndpointId, NetState};
 use shoal_model::{NodeId, TaskId, Version};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -6,7 +6,7 @@ use crate::specs;
 use crate::world::{LEAVER, World};
 use rand::RngExt as _;
 use shoal_model::control::request::{CreateService, GetService, RebalanceServices, RemoveService};
-use shoal_model::placement::{Move, Rebalance};
+use shoal_model::spec::placement::{Move, Rebalance};
 use shoal_model::{ServiceId, ServiceMode, TaskId, TaskState};
 use shoal_rules::task::in_rotation;
 use shoal_store::State;

@@ -1,10 +1,10 @@
 //! The states in which a client may find a service after writes, some with an unknown outcome.
 //!
-//! Updates name the version that they were made from, so that one that was overtaken can't take
-//! effect any more: after an acknowledged write only that one and the unknown ones after it are
-//! possible.
+//! Each update specifies the version that it is based on, so a superseded update can't take effect.
+//! After an acknowledged write, the only possible states are that write and the later ones with an
+//! unknown outcome.
 
-use shoal_model::history::Rollout;
+use shoal_model::service::history::Rollout;
 use shoal_model::{Service, ServiceSpec};
 
 /// The values that are possible, oldest first; `None`: the service does not exist.

@@ -5,9 +5,9 @@
 
 use crate::milestone::Milestone;
 use crate::world::World;
-use shoal_model::ingress::INGRESS_LABEL;
-use shoal_model::netstate::{EndpointId, NetState};
+use shoal_model::messages::netstate::{EndpointId, NetState};
 use shoal_model::route::RouteKey;
+use shoal_model::route::proxy::INGRESS_LABEL;
 use shoal_model::{NodeRole, ServiceId, TaskId, TaskState};
 use shoal_store::State;
 use std::collections::BTreeSet;

@@ -1,11 +1,11 @@
-//! One run from one seed: quiet, faults, healing, and the verdict.
+//! One run from one seed: a quiet phase, faults, recovery, and the final checks.
 
 use crate::checks::{Watch, killed_without_a_lease, unwell};
 use crate::faults::Faults;
 use crate::milestone::Milestone;
 use crate::volumes::user::{self as databases, Database};
 use crate::world::{CLIENT, NODES, World, host};
-use crate::{Trace, client, entrance, node, operator, rebalancing, stacks};
+use crate::{Trace, client, ingress_nodes, node, operator, rebalancing, stacks};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use shoal_model::TaskState;
@@ -152,7 +152,7 @@ async fn run_users(world: World) -> turmoil::Result {
     world.spawn_user("services", client::run(world.clone()));
     world.spawn_user("stacks", stacks::run_user(world.clone()));
     world.spawn_user("rebalancing", rebalancing::run_user(world.clone()));
-    world.spawn_user("entrance", entrance::run_user(world.clone()));
+    world.spawn_user("entrance", ingress_nodes::run_user(world.clone()));
     for database in Database::ALL {
         world.spawn_user(database.name(), databases::run(world.clone(), database));
     }
@@ -160,7 +160,7 @@ async fn run_users(world: World) -> turmoil::Result {
     Ok(())
 }
 
-/// A folder for the real files of all nodes.
+/// A directory for the real files of all nodes.
 pub(crate) fn data_roots(seed: u64) -> Result<TempDir, Failure> {
     tempfile::tempdir().map_err(|err| Failure {
         seed,
@@ -187,8 +187,8 @@ pub(crate) fn network<'s>(seed: u64, step: Duration, duration: Duration) -> Sim<
 /// A rule was broken, a [`Milestone`] was not reached, or the cluster did not become well after the
 /// faults.
 pub fn simulate(seed: u64, trace: Trace) -> Result<Summary, Failure> {
-    let folder = data_roots(seed)?;
-    let world = World::new(seed, trace, folder.path());
+    let directory = data_roots(seed)?;
+    let world = World::new(seed, trace, directory.path());
     let mut sim = network(seed, STEP, DURATION);
     for number in 1..=NODES {
         let world = world.clone();

@@ -1,5 +1,5 @@
 //! A user who deploys, changes, prunes, rolls back and removes stacks, and the rule that a version
-//! counts whole or not at all.
+//! is applied completely or not at all.
 //!
 //! Each set of files that the user sends is an *edition*, whose number is a label of its services.
 //! A rollback makes a new version of an old edition.
@@ -11,7 +11,7 @@ use crate::world::World;
 use shoal_model::control::request::{
     DeployStack, GetStack, RemoveService, RemoveStack, RollBackStack, StageStack,
 };
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::spec::FailureAction;
 use shoal_model::stack::{
     Condition, Content, Dependency, DeployOptions, DeploymentState, Item, Stack, StackService,

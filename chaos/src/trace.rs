@@ -1,4 +1,4 @@
-//! A run's history as one number: two runs from one seed must have the same.
+//! A hash of a run's history. Two runs with the same seed must have the same hash.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::fmt;

@@ -1,7 +1,7 @@
 //! The volumes on one machine's disk. Every change is synced at once, so a power cut loses none.
 
 use serde::{Deserialize, Serialize};
-use shoal_engine::{Gate, Stamp};
+use shoal_engine::{Gate, GenerationMarker};
 use shoal_model::volume::found::FoundData;
 use shoal_model::volume::status::Serial;
 use shoal_model::{NodeId, OperationId, VolumeId};
@@ -21,27 +21,27 @@ impl Content {
 #[derive(Debug, Clone)]
 pub(crate) struct LocalVolume {
     pub(crate) content: Content,
-    pub(crate) stamp: Option<Stamp>,
+    pub(crate) marker: Option<GenerationMarker>,
     pub(crate) gate: Gate,
     /// Whether the volume has standby copies. If so, after a reboot it waits until a leader
-    /// confirms its holder.
+    /// confirms its primary node.
     pub(crate) has_copies: bool,
-    /// A leader has confirmed the holder since the machine started.
+    /// A leader has confirmed the primary node since the machine started.
     pub(crate) is_confirmed: bool,
-    pub(crate) is_aside: bool,
+    pub(crate) is_retained: bool,
     /// The last transfer to each standby.
     pub(crate) sent: BTreeMap<NodeId, Serial>,
 }
 
 impl LocalVolume {
-    pub(crate) const fn new(content: Content, stamp: Option<Stamp>) -> Self {
+    pub(crate) const fn new(content: Content, marker: Option<GenerationMarker>) -> Self {
         Self {
             content,
-            stamp,
+            marker,
             gate: Gate::Open,
             has_copies: false,
             is_confirmed: false,
-            is_aside: false,
+            is_retained: false,
             sent: BTreeMap::new(),
         }
     }
@@ -57,7 +57,7 @@ impl LocalVolume {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Staged {
     pub(crate) content: Content,
-    pub(crate) stamp: Stamp,
+    pub(crate) marker: GenerationMarker,
     /// Whether all of the data has arrived.
     pub(crate) is_sealed: bool,
 }
@@ -87,26 +87,27 @@ impl VolumeDisk {
 
     /// Stages data in the place of whatever a cancelled operation has left for the same epoch.
     pub(crate) fn stage(&mut self, operation: OperationId, staged: Staged) {
-        self.staged.retain(|_, other| other.stamp != staged.stamp);
+        self.staged.retain(|_, other| other.marker != staged.marker);
         self.staged.insert(operation, staged);
     }
 
-    /// The operation that has staged all of the data with this stamp.
-    pub(crate) fn sealed(&self, stamp: Stamp) -> Option<(OperationId, Content)> {
+    /// The operation that has staged all of the data with this generation marker.
+    pub(crate) fn sealed(&self, marker: GenerationMarker) -> Option<(OperationId, Content)> {
         let mut all = self.staged.iter();
-        let (id, staged) = all.find(|(_, staged)| staged.is_sealed && staged.stamp == stamp)?;
+        let (id, staged) = all.find(|(_, staged)| staged.is_sealed && staged.marker == marker)?;
         Some((*id, staged.content))
     }
 
     /// Keeps data of the volume `name` under another name.
-    pub(crate) fn keep_aside(&mut self, name: &str, content: Content, stamp: Stamp) {
-        let volume = LocalVolume { is_aside: true, ..LocalVolume::new(content, Some(stamp)) };
-        self.local.insert(format!("{name}.aside-{}", stamp.epoch), volume);
+    pub(crate) fn keep_aside(&mut self, name: &str, content: Content, marker: GenerationMarker) {
+        let volume = LocalVolume { is_retained: true, ..LocalVolume::new(content, Some(marker)) };
+        self.local.insert(format!("{name}.aside-{}", marker.epoch), volume);
     }
 
-    pub(crate) fn find_aside(&self, stamp: Stamp) -> Option<String> {
+    pub(crate) fn find_aside(&self, marker: GenerationMarker) -> Option<String> {
         let mut all = self.local.iter();
-        let (name, _) = all.find(|(_, volume)| volume.is_aside && volume.stamp == Some(stamp))?;
+        let (name, _) =
+            all.find(|(_, volume)| volume.is_retained && volume.marker == Some(marker))?;
         Some(name.clone())
     }
 
@@ -117,12 +118,12 @@ impl VolumeDisk {
         local.chain(staged).chain(self.copies.values().map(|copy| copy.content))
     }
 
-    /// All volumes that have a stamp.
+    /// All volumes that have a generation marker.
     pub(crate) fn found(&self) -> Vec<FoundData> {
         let found = self.local.iter().filter_map(|(name, volume)| {
-            let Stamp { volume_id, epoch } = volume.stamp?;
-            let stamp = Some((volume_id, epoch));
-            Some(FoundData { name: name.clone(), stamp, is_aside: volume.is_aside })
+            let GenerationMarker { volume_id, epoch } = volume.marker?;
+            let marker = Some((volume_id, epoch));
+            Some(FoundData { name: name.clone(), marker, is_retained: volume.is_retained })
         });
         found.collect()
     }

@@ -1,6 +1,6 @@
 //! State that survives a crash, and the external view of the cluster.
 
-use crate::ledger::Ledger;
+use crate::catalog::Catalog;
 use crate::milestone::Milestone;
 use crate::{FakeEngine, FakeOverlay, MemoryDisk, RecordDisk, Register, SimulatedClock, Trace};
 use parking_lot::{Mutex, MutexGuard};
@@ -37,7 +37,7 @@ pub(crate) const CLIENT: &str = "client";
 /// The persistent state of one machine.
 #[derive(Debug, Clone)]
 pub struct Machine {
-    /// A real folder for the node's key, certificate and record.
+    /// A real directory for the node's key, certificate and record.
     pub data_root: PathBuf,
     /// Disk of the manager.
     pub disk: MemoryDisk,
@@ -80,7 +80,7 @@ pub(crate) struct Plan {
     pub(crate) unlock_key: Option<UnlockKey>,
     /// The labels of the nodes.
     labels: BTreeMap<u64, Labels>,
-    /// By the name of the database whose holder is to be lost.
+    /// By the name of the database whose primary node is to be lost.
     pub(crate) outages: BTreeMap<&'static str, Outage>,
     /// The names of the services in each edition of a stack that was sent.
     pub(crate) editions: BTreeMap<String, Vec<String>>,
@@ -111,7 +111,7 @@ pub struct World {
     trace: Trace,
     machines: Arc<BTreeMap<u64, Machine>>,
     known: Arc<Mutex<Known>>,
-    ledger: Arc<Mutex<Ledger>>,
+    catalog: Arc<Mutex<Catalog>>,
 }
 
 /// Name of a node's host.
@@ -120,21 +120,21 @@ pub(crate) fn host(number: u64) -> String {
 }
 
 impl World {
-    /// A world in which everything follows from `seed`. The nodes' data roots are in `folder`.
-    pub fn new(seed: u64, trace: Trace, folder: &Path) -> Self {
-        Self::sized(seed, trace, folder, CANDIDATES, NODES)
+    /// A world in which everything follows from `seed`. The nodes' data roots are in `directory`.
+    pub fn new(seed: u64, trace: Trace, directory: &Path) -> Self {
+        Self::sized(seed, trace, directory, CANDIDATES, NODES)
     }
 
     /// A world with this many nodes, of which the first `candidates` can be managers.
     pub(crate) fn sized(
         seed: u64,
         trace: Trace,
-        folder: &Path,
+        directory: &Path,
         candidates: u64,
         nodes: u64,
     ) -> Self {
         let machine = |number: u64| Machine {
-            data_root: folder.join(host(number)),
+            data_root: directory.join(host(number)),
             disk: MemoryDisk::default(),
             record: RecordDisk::default(),
             network_records: Default::default(),
@@ -149,7 +149,7 @@ impl World {
             machines: Arc::new((1..=nodes).map(|number| (number, machine(number))).collect()),
             trace,
             known: Arc::default(),
-            ledger: Arc::default(),
+            catalog: Arc::default(),
         }
     }
 
@@ -254,8 +254,8 @@ impl World {
         self.lock().reached.contains(&milestone)
     }
 
-    pub(crate) fn with_ledger<T>(&self, act: impl FnOnce(&mut Ledger) -> T) -> T {
-        act(&mut self.ledger.lock())
+    pub(crate) fn with_catalog<T>(&self, act: impl FnOnce(&mut Catalog) -> T) -> T {
+        act(&mut self.catalog.lock())
     }
 
     pub(crate) fn set_daemon(&self, number: u64, daemon: Lifecycle) {

@@ -41,7 +41,7 @@ fn mimalloc_bytes_max<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> usize {
     }
 }
 
-/// Returns the calling thread's empty pages to the kernel. By itself, mimalloc looks for them only
+/// Returns the calling thread's empty pages to the kernel. Otherwise mimalloc collects them only
 /// while that thread is busy.
 pub(crate) fn release_free_pages() {
     // SAFETY: this is the declaration of mimalloc.h, and any thread may call the function at any

@@ -9,6 +9,45 @@ use shoal_host::DaemonSetup;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+/// The headings of `--help`, and the flags under each. Other flags are listed under "Options".
+const HEADINGS: [(&str, &str); 8] = [
+    (
+        "API access",
+        "host socket group read-only-socket read-only-group tlsverify tls tlscacert tlscert tlskey",
+    ),
+    (
+        "Logging and metrics",
+        "metrics-addr debug log-level log log-format log-json log-driver log-opt usage-period",
+    ),
+    (
+        "Images and registries",
+        "registry-mirror insecure-registry http-proxy https-proxy no-proxy max-download-attempts \
+         max-concurrent-downloads image-upload-rate image-keep-hours image-disk-marks",
+    ),
+    (
+        "Cluster",
+        "listen bulk-port advertise-addr swarm-default-advertise-addr wireguard wireguard-port \
+         node-generic-resource hostname",
+    ),
+    (
+        "Container networks",
+        "bridge bip bip6 fixed-cidr fixed-cidr-v6 ipv6 default-gateway default-gateway-v6 \
+         default-address-pool default-network-opt mtu host-gateway-ip ip userland-proxy",
+    ),
+    ("DNS", "dns dns-search dns-opt resolv-conf"),
+    (
+        "Firewall",
+        "icc ip-forward ip-masq iptables ip6tables allow-direct-routing bridge-accept-fwmark \
+         manage-firewall open-published-ports",
+    ),
+    (
+        "Containers",
+        "default-stop-timeout cgroup-parent default-ulimit default-shm-size default-ipc-mode \
+         default-cgroupns-mode no-new-privileges seccomp-profile init userns-remap cdi-spec-dir \
+         cpu-rt-period cpu-rt-runtime storage-opt",
+    ),
+];
+
 /// Runs the daemon if the command line asks for it. Not inlined, so that its stack is not part of
 /// every shim.
 #[inline(never)]
@@ -19,7 +58,7 @@ pub(crate) fn run_if_invoked(page: ServePage) -> Option<std::process::ExitCode> 
     })
 }
 
-/// The daemon's command line, if this is one. The client's global flags have no part in it.
+/// Parses `args` if they start the daemon. The client's global flags are not accepted here.
 fn invoked(args: Vec<OsString>) -> Option<Result<Invocation, clap::Error>> {
     let (program, rest) = match args.as_slice() {
         // Helpers are started under other names.
@@ -42,12 +81,18 @@ fn flags() -> impl Iterator<Item = &'static Setting> {
     shoal_daemon::settings().filter(|setting| !setting.flag.is_empty())
 }
 
+fn heading(flag: &str) -> Option<&'static str> {
+    let group = HEADINGS.iter().find(|(_, names)| names.split(' ').any(|name| name == flag));
+    group.map(|(heading, _)| *heading)
+}
+
 pub(crate) fn with_flags(command: Command, program: Program) -> Command {
     let long = |name: &'static str| Arg::new(name).long(name);
     let file = format!("Configuration file [default: {}]", program.config_file());
     let flag = |setting: &Setting| {
         let arg = long(setting.flag).short(setting.short).help(setting.help);
         let arg = arg.hide(!setting.has_effect()).value_name("VALUE");
+        let arg = arg.help_heading(heading(setting.flag));
         match setting.shape {
             Shape::One => arg.allow_negative_numbers(true),
             Shape::Many => arg.action(ArgAction::Append),
@@ -57,7 +102,7 @@ pub(crate) fn with_flags(command: Command, program: Program) -> Command {
                 .value_parser(BoolishValueParser::new()),
         }
     };
-    let stop_containers = "Stop all containers and exit; for a shutdown while no daemon runs";
+    let stop_containers = "Stop all containers and exit; for shutdowns when no daemon is running";
     command
         .args_override_self(true)
         .arg(long("config-file").value_name("FILE").help(file))
@@ -95,5 +140,17 @@ pub(crate) fn setup(data_root: Option<&Path>) -> DaemonSetup {
         is_member: found.is_member,
         ports: found.ports,
         docker_is_in_swarm: found.docker_is_in_swarm,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{HEADINGS, flags};
+
+    #[test]
+    fn headings_list_only_flags_that_exist() {
+        for name in HEADINGS.iter().flat_map(|(_, names)| names.split(' ')) {
+            assert!(flags().any(|setting| setting.flag == name), "there is no flag `--{name}`");
+        }
     }
 }

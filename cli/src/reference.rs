@@ -116,7 +116,16 @@ fn flag(arg: &Arg) -> String {
             meaning += &format!(". Default: `{}`", default.to_string_lossy());
         }
     }
-    format!("| `{short}{}` | {meaning} |\n", arg.to_string().replace('|', "\\|"))
+    let name = arg.to_string().replace('|', "\\|");
+    format!("| `{short}{name}{}` | {meaning} |\n", aliases(arg))
+}
+
+/// The other names of a flag, each after a comma.
+fn aliases(arg: &Arg) -> String {
+    let shorts = arg.get_visible_short_aliases().unwrap_or_default();
+    let longs = arg.get_visible_aliases().unwrap_or_default();
+    let shorts = shorts.iter().map(|letter| format!(", -{letter}"));
+    shorts.chain(longs.iter().map(|name| format!(", --{name}"))).collect()
 }
 
 /// Keeps Markdown from taking a help text for a table's border, a tag, a link or emphasis.

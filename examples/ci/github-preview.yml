@@ -3,7 +3,7 @@
 # docs/guides/ci.md says how to add the user and the two variables.
 name: Preview
 
-# Never pull_request_target: it would deploy the code of strangers with the rights of this repository.
+# Never use pull_request_target: it would deploy untrusted code with the permissions of this repository.
 on:
   pull_request:
     types: [opened, reopened, synchronize, closed]

@@ -36,7 +36,7 @@ volumes:
     # The cluster then lets no recovery write these files while the server runs.
     x-one-writer: true
   archive:
-    # It restores the database by itself, so it need not be of one instant with `data`.
+    # This volume alone is enough to restore the database, so it need not be in a consistency group with `data`.
     x-apart: true
     x-backup:
       to: ${BACKUP_TO:-/var/backups/postgres}

@@ -1,4 +1,4 @@
-# PostgreSQL with a probe, hourly backups, and a daily rehearsal of the restore. The nodes need restic.
+# PostgreSQL with a probe, hourly backups, and a daily restore test. The nodes need restic.
 #
 #   PASSWORD=… BACKUP_PASSWORD=… BACKUP_TO=s3:HOST/BUCKET shoal stack deploy -c compose.yaml pg
 #
@@ -6,7 +6,7 @@
 services:
   db:
     image: postgres:17
-    # The server, the probe and the rehearsal all run as this user.
+    # The server, the probe and the restore test all run as this user.
     user: postgres
     environment:
       POSTGRES_PASSWORD_FILE: /run/secrets/password
@@ -25,7 +25,7 @@ volumes:
   data:
     x-one-writer: true
     x-backup:
-      # For a bucket, add its keys to the secret below. The default is a folder on the database's node, which dies with it.
+      # For a bucket, add its keys to the secret below. The default is a directory on the database's node, which is lost with that node.
       to: ${BACKUP_TO:-/var/backups/postgres}
       schedule: "@hourly"
       keep_hourly: 24

@@ -2,7 +2,7 @@
 groups:
   - name: shoal
     rules:
-      # Everything that `shoal status` shows. The leader has already waited for trouble that passes by itself.
+      # Everything that `shoal status` shows. The leader has already waited to rule out transient problems.
       # Dropping `instance` keeps the alert the same when another manager leads.
       - alert: ShoalCondition
         expr: max without (instance) (max_over_time(shoal_condition{severity!="notice"}[30s]))

@@ -4,7 +4,7 @@
 # The three services that run our own code share one image and these settings.
 x-app: &app
   build: .
-  # This variable takes its value from a secret, so nobody sees it who inspects the service.
+  # This variable takes its value from a secret, so inspecting the service does not reveal it.
   x-secret-env:
     DATABASE_URL: database-url
 
@@ -13,7 +13,7 @@ services:
     <<: *app
     # Serves this host name over HTTPS, and passes the requests on to port 8000.
     x-routes: ["${DOMAIN:?set it in .env}:8000"]
-    # A release reaches the visitors only after its migration has succeeded.
+    # A release receives traffic only after its migration has succeeded.
     depends_on:
       migrate: { condition: service_completed_successfully }
     # A task gets requests only while this address answers.
@@ -42,7 +42,7 @@ services:
     image: postgres:17
     # Without this, a release would restart the database whenever the tag has moved to a newer image.
     pull_policy: missing
-    # The server, the probe and the rehearsal of the backup all run as this user.
+    # The server, the probe and the restore test all run as this user.
     user: postgres
     environment:
       POSTGRES_PASSWORD_FILE: /run/secrets/db-password

@@ -1,21 +1,22 @@
 //! The dependencies that all parts of a manager share, and linearizable reads and writes through
 //! them.
 
-use crate::claims::Budgets;
+use crate::analysis_results::AnalysisResults;
 use crate::dns_providers::Providers;
 use crate::gauge::Gauge;
-use crate::judgements::Judgements;
 use crate::lost_images::LostImages;
 use crate::netfeed::NetFeeds;
 use crate::registries::Registries;
 use crate::volume_feeds::VolumeFeeds;
+use crate::write_budget::Budgets;
 use shoal_model::Author;
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
-use shoal_model::condition::Condition;
+use shoal_model::monitoring::condition::Condition;
+use shoal_model::store::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
 use shoal_rules::access::Gate;
-use shoal_rules::ingress_ports::IngressFindings;
-use shoal_rules::lookups::Lookups;
-use shoal_rules::{Failure, IdSource, footprint};
+use shoal_rules::access::quotas;
+use shoal_rules::ingress::dns_lookups::Lookups;
+use shoal_rules::ingress::ports::IngressFindings;
+use shoal_rules::{Failure, IdSource};
 use shoal_store::consensus::{Consensus, ProposeError, WallClock};
 use shoal_store::{State, Store};
 use shoal_transport::IdentityHandle;
@@ -33,22 +34,21 @@ const ALLOCATIONS_MAX: u32 = 20;
 /// lost quorum or a hostile node must not make requests queue behind each other.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The control API, the loops, the dispatcher, the authority and the role manager each hold a
-/// clone.
+/// The control API, the loops, the dispatcher, the CA and the role manager each hold a clone.
 #[derive(Clone)]
 pub struct Context {
     pub store: Store,
     pub consensus: Arc<dyn Consensus>,
     pub clock: Arc<dyn WallClock>,
     pub ids: Arc<dyn IdSource>,
-    /// This manager's own certificate, which it shows to an external authority.
+    /// This manager's own certificate, which it shows to an external CA.
     pub identity: IdentityHandle,
     /// The feeds of network state to the nodes. They are served as long as the dispatcher runs.
     pub netfeeds: NetFeeds,
     /// The feeds about volumes. They are served as long as the loops run.
     pub volume_feeds: VolumeFeeds,
     /// What the requests of routes show. It is kept up as long as the loops run.
-    pub judgements: Judgements,
+    pub analysis_results: AnalysisResults,
     pub lost_images: LostImages,
     /// The condition `quorum_lost`, while this manager has it. All others are in the store:
     /// `State::conditions`.
@@ -60,8 +60,7 @@ pub struct Context {
     pub ingress: watch::Sender<IngressFindings>,
     /// Where the names of the routes lead, while this manager leads.
     pub lookups: watch::Sender<Arc<Lookups>>,
-    /// The clients of the providers of DNS and of floating addresses, with their limits of
-    /// requests.
+    /// The clients of the DNS and floating IP providers, with their rate limits.
     pub providers: Providers,
     /// `None` in a manager without a host.
     pub registries: Option<Arc<dyn Registries>>,
@@ -74,8 +73,8 @@ pub struct Context {
     /// Writes share this lock. One that has lost a conflict takes it alone, so that it does not
     /// lose for ever.
     pub turns: Arc<RwLock<()>>,
-    /// Held from the check of a deployer's share until its write is applied. Otherwise requests
-    /// that arrive together could each take the same room.
+    /// Held from the check of a deployer's quota until its write is applied. Otherwise requests
+    /// that arrive together could each take the same quota.
     pub share_turn: Arc<Mutex<()>>,
     /// Held from the check for a second writer until the write is applied.
     pub writer_turn: Arc<Mutex<()>>,
@@ -84,7 +83,7 @@ pub struct Context {
     /// Set in the copy that executes the request of somebody who is no admin. Each of its proposals
     /// has to pass it.
     pub gate: Option<Arc<Gate>>,
-    /// Ends the background work of the holder.
+    /// Ends the background work of the owner.
     pub cancel: CancellationToken,
 }
 
@@ -104,7 +103,7 @@ impl Context {
             identity: IdentityHandle::new(None),
             netfeeds: NetFeeds::new(),
             volume_feeds: VolumeFeeds::default(),
-            judgements: Judgements::default(),
+            analysis_results: AnalysisResults::default(),
             lost_images: LostImages::default(),
             lost_quorum: watch::Sender::new(None),
             is_reached: watch::Sender::new(false),
@@ -146,7 +145,7 @@ impl Context {
         let deployer = self.gate.as_deref().map(Gate::access);
         let _turn = if deployer.is_some() { Some(self.share_turn.lock().await) } else { None };
         let check =
-            || footprint::check_writes(&self.store.view(), &actions, deployer, self.clock.now());
+            || quotas::check_writes(&self.store.view(), &actions, deployer, self.clock.now());
         let checked = if deployer.is_some() { shoal_spawn::compute(check) } else { check() };
         checked?;
         Ok(self.consensus.propose_as(self.author.clone(), actions).await.map(drop))
@@ -154,7 +153,7 @@ impl Context {
 
     /// Checks what a change on a copy of the store adds up to, before any loop runs on that copy.
     pub(crate) fn check_footprint(&self, before: &State, after: &State) -> Result<(), Failure> {
-        footprint::check(before, after, self.gate.as_deref().map(Gate::access))
+        quotas::check(before, after, self.gate.as_deref().map(Gate::access))
     }
 
     /// Commits the changes that `decide` computes from a view. On a conflict, it decides again from

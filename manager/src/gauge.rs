@@ -1,22 +1,24 @@
-//! Asks the nodes about their memory, for the decisions of [`shoal_rules::room`]. It stores
-//! nothing.
+//! Asks the nodes about their memory, for the decisions of [`shoal_rules::task::capacity`]. It
+//! stores nothing.
 //!
 //! The leader asks just before it decides. Every manager also asks from time to time, because a
 //! node that has died can't say what its tasks need, and it may have been the leader.
 
+use crate::poller::{self, Pause, Poller, QUERIES_AT_ONCE_MAX};
 use futures_util::FutureExt as _;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use shoal_model::query::NodeQuery as _;
-use shoal_model::readings::{MemoryReading, ReadMemory, Readings};
-use shoal_model::{Node, NodeId, Task, TaskState, level};
-use shoal_rules::room;
-use shoal_store::{Change, Entity, State, Store, WatchItem};
+use shoal_model::cluster::level;
+use shoal_model::monitoring::readings::{MemoryReading, ReadMemory, Readings};
+use shoal_model::rpc::query::NodeQuery as _;
+use shoal_model::{Node, NodeId, Task, TaskState};
+use shoal_rules::task::capacity;
+use shoal_store::{Change, Entity, State, Store};
 use shoal_transport::query::Nodes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 
 /// A decision takes a reading of this age for the present one.
 const FRESH_FOR: Duration = Duration::from_secs(1);
@@ -35,9 +37,6 @@ const NEXT_PAUSES_S: [u64; 3] = [4, 10, 20];
 /// The pause between rounds of readings while no task is new. It is long, so that the connections
 /// to idle nodes are closed for most of the time.
 const IDLE_PAUSE: Duration = Duration::from_secs(600);
-
-/// The most nodes of one round. In a larger cluster they take turns.
-const NODES_AT_ONCE_MAX: usize = 64;
 
 /// This manager's readings. Clones share them. The default one asks nobody.
 #[derive(Clone, Default)]
@@ -71,13 +70,13 @@ impl Gauge {
         self.attach(state)
     }
 
-    /// Asks the nodes that may be short of room. Returns whether there were any.
+    /// Asks the nodes that may be short of memory. Returns whether there were any.
     pub(crate) fn refresh<'a>(&'a self, state: &'a State) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let now = Instant::now();
             let is_due = move |known: &Known, id: NodeId| {
                 known.due_at.get(&id).is_none_or(|at| *at <= now)
-                    && !known.readings.nodes.get(&id).is_some_and(|it| room::has_plenty(it))
+                    && !known.readings.nodes.get(&id).is_some_and(|it| capacity::has_plenty(it))
             };
             if self.choose(state, is_due).is_empty() {
                 return false;
@@ -89,30 +88,9 @@ impl Gauge {
         })
     }
 
-    /// Makes the rounds, until the future is dropped.
+    /// Polls the nodes until the future is dropped.
     pub(crate) async fn run(self, store: Store) {
-        let mut watcher = store.watch();
-        let mut pauses = NEXT_PAUSES_S.into_iter();
-        let mut round_at = Instant::now() + FIRST_PAUSE;
-        loop {
-            tokio::select! {
-                () = sleep_until(round_at) => {
-                    let state = store.view();
-                    let all = self.choose(&state, |_, _| true);
-                    self.ask(&state, all, ReadMemory.deadline()).await;
-                    let pause = pauses.next().map_or(IDLE_PAUSE, Duration::from_secs);
-                    round_at = Instant::now() + pause;
-                }
-                item = watcher.next() => match item {
-                    None => return,
-                    Some(WatchItem::Changes(batch)) if !batch.changes.iter().any(is_start) => {}
-                    Some(_) => {
-                        pauses = NEXT_PAUSES_S.into_iter();
-                        round_at = round_at.min(Instant::now() + FIRST_PAUSE);
-                    }
-                },
-            }
-        }
+        poller::poll(&store, MemoryPoller { gauge: &self, store: &store, rounds: 0 }).await;
     }
 
     /// The nodes of one round: of those that are due, the ones that have waited longest.
@@ -124,7 +102,8 @@ impl Gauge {
         let able = state.nodes().filter(|node| can_answer(node)).map(|node| node.id);
         let mut due: Vec<_> = able.filter(|id| is_due(&known, *id)).collect();
         due.sort_by_key(|id| known.due_at.get(id).copied());
-        due.truncate(NODES_AT_ONCE_MAX);
+        // In a larger cluster the nodes take turns, so that a decision never waits for two batches.
+        due.truncate(QUERIES_AT_ONCE_MAX);
         due
     }
 
@@ -138,10 +117,10 @@ impl Gauge {
             };
             asked.push(question.boxed());
         }
-        join_all(asked).await;
+        poller::ask_each(asked).await;
         let mut known = self.known.lock();
         known.due_at.retain(|id, _| state.node(*id).is_some());
-        room::learn(state, Arc::make_mut(&mut known.readings));
+        capacity::learn(state, Arc::make_mut(&mut known.readings));
     }
 
     fn record(&self, id: NodeId, answer: Option<MemoryReading>) {
@@ -157,10 +136,33 @@ fn can_answer(node: &Node) -> bool {
         && node.description.as_ref().is_some_and(|it| it.feature_level_max >= level::V0_3)
 }
 
-fn is_start(change: &Change) -> bool {
-    let runs = |task: &Task| task.status.state == TaskState::Running;
-    match (&change.before, &change.after) {
-        (Some(Entity::Task(old)), Some(Entity::Task(new))) => runs(new) && !runs(old),
-        _ => false,
+struct MemoryPoller<'a> {
+    gauge: &'a Gauge,
+    store: &'a Store,
+    /// The rounds since a task last started. The first only waits for [`FIRST_PAUSE`].
+    rounds: usize,
+}
+
+impl Poller for MemoryPoller<'_> {
+    fn round(&mut self, is_early: bool) -> BoxFuture<'_, Pause> {
+        Box::pin(async move {
+            let earlier = if is_early { 0 } else { self.rounds };
+            self.rounds = earlier.saturating_add(1);
+            let Some(readings) = earlier.checked_sub(1) else { return Pause::Fixed(FIRST_PAUSE) };
+            let state = self.store.view();
+            let all = self.gauge.choose(&state, |_, _| true);
+            self.gauge.ask(&state, all, ReadMemory.deadline()).await;
+            let idle = NEXT_PAUSES_S.get(readings).copied().map_or(IDLE_PAUSE, Duration::from_secs);
+            Pause::UntilChange { min: Duration::ZERO, idle }
+        })
+    }
+
+    /// A task has started.
+    fn is_relevant(change: &Change) -> bool {
+        let runs = |task: &Task| task.status.state == TaskState::Running;
+        match (&change.before, &change.after) {
+            (Some(Entity::Task(old)), Some(Entity::Task(new))) => runs(new) && !runs(old),
+            _ => false,
+        }
     }
 }

@@ -1,17 +1,18 @@
 //! Asks the nodes about the paths that tasks bind, and stores their answers for the scheduler.
 
 use crate::context::Context;
+use crate::poller::{self, Pause, Poller};
 use crate::runner;
-use futures_util::{FutureExt as _, future};
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use shoal_model::NodeId;
-use shoal_model::host_path::{InspectPaths, PathReport};
-use shoal_rules::host_paths::survey;
-use shoal_rules::path_reports::{PathAnswers, PathQuestions};
-use shoal_store::{Change, Entity, WatchItem, Watcher};
+use shoal_model::storage::host_path::{InspectPaths, PathReport};
+use shoal_rules::data::host_paths::scan;
+use shoal_rules::data::path_reports::{PathAnswers, PathQuestions};
+use shoal_store::{Change, Entity};
 use shoal_transport::query::Nodes;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
 
 /// The shortest pause between two rounds, which is also the pause while a task waits.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -19,11 +20,11 @@ const PAUSE_MIN: Duration = Duration::from_secs(2);
 /// How often a node is asked for a path that it lacks, while no task waits for that.
 const IDLE_PERIOD: Duration = Duration::from_secs(30);
 
-/// Surveys whenever this manager leads, until it stops.
+/// Polls whenever this manager leads, until it stops.
 pub(crate) async fn run(context: Context) {
     let lead = |term: Context| {
         async move {
-            term.cancel.run_until_cancelled(survey_in_rounds(&term)).await;
+            term.cancel.run_until_cancelled(poller::poll(&term.store, PathPoller(&term))).await;
         }
         .boxed()
     };
@@ -35,7 +36,7 @@ pub(crate) async fn inspect(context: &Context, questions: PathQuestions) -> Path
     ask_all(context, questions, false).await
 }
 
-/// As [`inspect`], after the nodes have made a folder at each path that they lack.
+/// As [`inspect`], after the nodes have created a directory at each path that they lack.
 pub(crate) async fn make(context: &Context, orders: PathQuestions) -> PathAnswers {
     ask_all(context, orders, true).await
 }
@@ -46,7 +47,7 @@ async fn ask_all(context: &Context, questions: PathQuestions, makes_missing: boo
     for (id, paths) in questions {
         asked.push(ask(nodes, id, InspectPaths { paths, makes_missing }).boxed());
     }
-    future::join_all(asked).await.into_iter().flatten().collect()
+    poller::ask_each(asked).await.into_iter().flatten().collect()
 }
 
 async fn ask(
@@ -57,36 +58,33 @@ async fn ask(
     Some((id, nodes.ask(Some(id), &question).await.ok()?))
 }
 
-async fn survey_in_rounds(context: &Context) {
-    loop {
-        let mut watcher = context.store.watch();
-        let state = context.store.view();
-        let answers = inspect(context, survey::questions(&state)).await;
-        let writes = survey::writes(&state, &answers, &*context.ids);
-        let is_awaited = !survey::awaited(&state).is_empty();
-        drop(state);
-        if let Err(failure) = context.propose_chunks(writes).await {
-            tracing::debug!(err = %failure.error, "the nodes will be asked for their paths again");
-        }
-        sleep(PAUSE_MIN).await;
-        if !is_awaited {
-            timeout(IDLE_PERIOD, new_need(&mut watcher)).await.unwrap_or_default();
-        }
-    }
-}
+struct PathPoller<'a>(&'a Context);
 
-/// Returns when a task begins to wait, or a node arrives.
-async fn new_need(watcher: &mut Watcher) {
-    let matters = |change: &Change| match (&change.before, &change.after) {
-        (_, Some(Entity::Task(task))) => survey::is_waiting(task),
-        (Some(Entity::Node(old)), Some(Entity::Node(new))) => {
-            new.takes_tasks() && !old.takes_tasks()
-        }
-        _ => false,
-    };
-    while let Some(WatchItem::Changes(batch)) = watcher.next().await {
-        if batch.changes.iter().any(matters) {
-            return;
+impl Poller for PathPoller<'_> {
+    fn round(&mut self, _: bool) -> BoxFuture<'_, Pause> {
+        let context = self.0;
+        Box::pin(async move {
+            let state = context.store.view();
+            let answers = inspect(context, scan::questions(&state)).await;
+            let writes = scan::writes(&state, &answers, &*context.ids);
+            let is_awaited = !scan::awaited(&state).is_empty();
+            drop(state);
+            if let Err(failure) = context.propose_chunks(writes).await {
+                tracing::debug!(err = %failure.error, "the nodes will be asked for their paths again");
+            }
+            let idle = if is_awaited { Duration::ZERO } else { IDLE_PERIOD };
+            Pause::UntilChange { min: PAUSE_MIN, idle }
+        })
+    }
+
+    /// A task begins to wait, or a node starts to accept tasks.
+    fn is_relevant(change: &Change) -> bool {
+        match (&change.before, &change.after) {
+            (_, Some(Entity::Task(task))) => scan::is_waiting(task),
+            (Some(Entity::Node(old)), Some(Entity::Node(new))) => {
+                new.takes_tasks() && !old.takes_tasks()
+            }
+            _ => false,
         }
     }
 }

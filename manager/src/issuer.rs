@@ -4,17 +4,17 @@
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use shoal_model::cluster::RootCa;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::{Cluster, Timestamp};
 use shoal_transport::Identity;
 use shoal_transport::ca::{Authority, CaError, SigningRequest, Subject};
 use shoal_transport::external::{self, Order};
 use std::time::Duration;
 
-/// How long an external authority has to answer before the next one is asked too.
+/// How long an external CA has to answer before the next one is asked too.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// No external authority is asked later than this many times `HEAD_START`, so that the last answer
-/// comes within a renewal's five seconds.
+/// No external CA is asked later than this many times `HEAD_START`, so that the last answer comes
+/// within a renewal's five seconds.
 const HEAD_STARTS_MAX: u32 = 3;
 
 /// Why there is no certificate.
@@ -37,9 +37,9 @@ pub(crate) struct Issuer<'a> {
 }
 
 impl Issuer<'_> {
-    /// Signs through the root's external authorities, or with the root's key if it has none. The
-    /// key is not a fallback when they fail: a user who names an external authority wants it to see
-    /// every certificate.
+    /// Signs through the root's external CAs, or with the root's key if it has none. The key is not
+    /// a fallback when they fail: a user who names an external CA wants it to see every
+    /// certificate.
     pub(crate) async fn issue(
         self,
         subject: &Subject,

@@ -1,5 +1,4 @@
-//! The manager role: the control API, the control loops, the dispatcher and the certificate
-//! authority.
+//! The manager role: the control API, the control loops, the dispatcher and the CA.
 //!
 //! Every manager keeps a copy of the store, and the leader alone makes decisions. A decision is a
 //! function from a view of the store to new Raft entries. `manager` wires all parts together around
@@ -25,19 +24,20 @@
 //!   loop runs only on the leader. It starts with a full pass, then follows the watch queue, and
 //!   repeats the full pass at least every 30 s. Slow work, such as a request to another server,
 //!   runs beside the passes as a job, which ends with the leader's term.
-//! * A task on a silent node stays wanted until its replacement has a node, or until it is fenced
-//!   (docs/explanations/task-model.md).
+//! * `poller` runs the loops that query nodes in rounds, and limits the queries in flight.
+//! * A task on an unreachable node stays wanted until its replacement has a node, or until it is
+//!   fenced (docs/explanations/task-model.md).
 //! * `loops::forecast` runs the loops on a copy of the store, to show a user what a change would
 //!   do.
 //! * `loops::rebalancer` asks the orchestrator to move one running task at a time.
-//! * `loops::judge` surveys the proxies while a release is judged or a route has failures, and
-//!   `shoal_rules::judge` draws the conclusions. These reach the orchestrator and the conditions
-//!   through `judgements`, in memory. Only the sums behind a verdict are stored.
+//! * `loops::analysis` polls the proxies during release analysis or while a route has failures, and
+//!   `shoal_rules::release_analysis` draws the conclusions. These reach the orchestrator and the
+//!   conditions through `analysis_results`, in memory. Only the totals behind a result are stored.
 //! * `loops::slowdown` lengthens the heartbeat period and the timeouts of a large cluster. All code
 //!   therefore takes these times from `State::heartbeats`.
 //! * `host_paths` asks the nodes which of the paths that tasks bind they have.
 //! * `gauge` asks them how much memory they and their tasks have.
-//! * `project_copies` asks them what tasks have written to project files.
+//! * `uploaded_mounts` asks them what tasks have written to uploaded bind mounts.
 //! * `automation` scales services by their load and follows the tags of images. It asks nodes and
 //!   registries through the `Host` that the daemon supplies, and the decision itself is a pure
 //!   function. A count that the autoscaler sets creates no new version of the service, and a user's
@@ -47,15 +47,15 @@
 //!
 //! # Talking to nodes
 //!
-//! * `claims` checks and bounds everything that a node reports, and limits how much each node may
-//!   make the leader write. Messages are taken apart without `..`, so a new field does not compile
-//!   until it has a rule. A bad part is clipped or left out, and the node keeps its session and its
-//!   tasks.
+//! * `shoal_rules::cluster::claims` validates and limits everything that a node reports, and
+//!   `write_budget` limits how much each node may make the leader write. Messages are taken apart
+//!   without `..`, so a new field does not compile until it has a rule. A bad part is clipped or
+//!   left out, and the node keeps its session and its tasks.
 //! * `nodes` tells those who ask a node something where it is, which key it has, and whether it is
 //!   down. It needs no quorum.
-//! * `dispatcher` holds the sessions of agents, sends assignments, and detects silent nodes. It
-//!   delays the stop of a task while other nodes still send connections to it. It stores nothing of
-//!   its own, and heartbeats never go through Raft.
+//! * `dispatcher` holds the sessions of agents, sends assignments, and detects unreachable nodes.
+//!   It delays the stop of a task while other nodes still send connections to it. It stores nothing
+//!   of its own, and heartbeats never go through Raft.
 //! * `netfeed` sends each node its part of the network state, and tracks which version all nodes
 //!   have applied. It stores nothing, and its work does not grow with the number of nodes times the
 //!   number of services. The updates that a node receives always add up to the full
@@ -74,20 +74,20 @@
 //! * `ca_server` issues the certificates of nodes and replaces the cluster's root. `role_manager`
 //!   promotes and demotes nodes. Each pass of theirs reads the store and Raft's membership again.
 //!
-//! # The entrance
+//! # Ingress
 //!
-//! * `entrance` has the loops that lead visitors to the ingress nodes: their checks, floating
-//!   addresses, DNS records and the certificates of routes.
+//! * `ingress` has the loops that direct clients to the ingress nodes: their checks, floating IPs,
+//!   DNS records and the certificates of routes.
 //! * [`dns_providers`] reads and changes records in the user's DNS zones, and calls Hetzner's Cloud
-//!   API. It is the only code that sends a provider's token, and it keeps the providers' limits of
-//!   requests.
+//!   API. It is the only code that sends a provider's token, and it keeps the providers' rate
+//!   limits.
 //!
 //! # Reporting trouble
 //!
-//! * `conditions` computes what is wrong, as one pure function, and `loops::conditions` stores the
-//!   conditions that last. Each manager detects a lost quorum by itself, because there is no leader
-//!   then. Conditions only inform: no decision depends on one. Text from another program goes into
-//!   a condition's quote, and never into its reason.
+//! * `shoal_rules::conditions` computes what is wrong, as one pure function, and
+//!   `loops::conditions` stores the conditions that last. Each manager detects a lost quorum
+//!   locally, because there is no leader then. Conditions only inform: no decision depends on one.
+//!   Text from another program goes into a condition's quote, and never into its reason.
 //! * `events` has the one mapping from the changes of the store to events.
 //! * `alerts` sends conditions to receivers. A message is stored before it is sent: in Raft, or in
 //!   the file `raft/alerts` if the quorum is lost. Nothing else waits for a receiver. The path of a
@@ -95,27 +95,26 @@
 #![forbid(unsafe_code)]
 
 mod alerts;
+pub mod analysis_results;
 pub mod automation;
 pub mod ca_server;
-pub mod claims;
-pub mod conditions;
 pub mod context;
 pub mod control;
 pub mod dispatcher;
 pub mod dns_providers;
-mod entrance;
 pub mod events;
 pub mod gauge;
 mod host_paths;
 mod images;
+mod ingress;
 mod issuer;
-pub mod judgements;
 pub mod loops;
 pub mod lost_images;
+pub(crate) mod lost_quorum;
 pub mod manager;
 pub mod netfeed;
 pub mod nodes;
-mod project_copies;
+mod poller;
 mod quorum;
 pub mod registries;
 pub mod role_manager;
@@ -123,7 +122,9 @@ mod runner;
 mod single_use;
 #[cfg(test)]
 mod testing;
+mod uploaded_mounts;
 pub mod volume_feeds;
+pub mod write_budget;
 
 pub use alerts::{SendError, post_signed};
 pub use manager::{Manager, ManagerHandle, ManagerOptions, Start};

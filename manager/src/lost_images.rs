@@ -1,6 +1,6 @@
-//! Lets the control API ask the tracker of images which releases can't come back.
+//! Lets the control API ask the image tracker which releases can't be restored.
 
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
 use shoal_store::State;
 use std::sync::{Arc, OnceLock};
 

@@ -30,24 +30,24 @@ pub use system::{RandomIds, SystemClock};
 use crate::alerts::QuorumAlerts;
 use crate::automation::{self, Sources};
 use crate::ca_server::CaServer;
-use crate::conditions::lost_quorum;
 use crate::context::Context;
 use crate::control::ControlApi;
 use crate::dispatcher::Dispatcher;
 use crate::gauge::Gauge;
 use crate::images::Tracker;
 use crate::loops;
+use crate::lost_quorum;
 use crate::role_manager::RoleManager;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use member::{Joining, MemberRecord};
 use shoal_model::Opaque;
 use shoal_model::cluster::RaftTicks;
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::GetCluster;
 use shoal_model::control::{RenewRequest, Response as _};
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::RpcError;
-use shoal_model::session::ManagerPeer;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Cluster, ClusterSpec, NodeId, RaftNodeId};
 use shoal_raft::{
     Disk, KeyError, Placement, RaftHandle, RaftKey, RaftOptions, Restart, StartError, Timing,
@@ -380,7 +380,7 @@ impl ManagerHandle {
         self.parts.raft.sync_stats()
     }
 
-    /// Waits until this manager has stopped in a way that a new start can mend, and returns the
+    /// Waits until this manager has stopped in a way that a restart can fix, and returns the
     /// reason. After any other disk failure the content is unknown, and the manager stays stopped.
     pub async fn stopped_for_restart(&self) -> (Restart, String) {
         let mut leadership = self.parts.context.consensus.leadership();
@@ -465,24 +465,24 @@ impl ManagerHandle {
         parts.tasks.spawn(lost_quorum::run(context, connector, parts.node_id).boxed());
         if let Some(sources) = &parts.sources {
             let floating =
-                crate::entrance::floating::run(parts.context.clone(), sources.nodes.clone());
+                crate::ingress::floating::run(parts.context.clone(), sources.nodes.clone());
             parts.tasks.spawn(crate::runner::once_reached(&parts.context, floating.boxed()));
             let lookups =
-                crate::entrance::lookups::run(parts.context.clone(), sources.nodes.clone());
+                crate::ingress::lookups::run(parts.context.clone(), sources.nodes.clone());
             parts.tasks.spawn(lookups.boxed());
             let rounds = parts.context.gauge.clone().run(parts.context.store.clone());
             let cancel = parts.context.cancel.clone();
             parts.tasks.spawn(cancel.run_until_cancelled_owned(rounds).map(drop).boxed());
             parts.tasks.spawn(crate::host_paths::run(parts.context.clone()).boxed());
-            parts.tasks.spawn(crate::project_copies::run(parts.context.clone()).boxed());
+            parts.tasks.spawn(crate::uploaded_mounts::run(parts.context.clone()).boxed());
             parts.tasks.spawn(automation::run(parts.context.clone(), Arc::clone(sources)).boxed());
             parts.tasks.spawn(
-                crate::entrance::reachability::run(parts.context.clone(), sources.nodes.clone())
+                crate::ingress::reachability::run(parts.context.clone(), sources.nodes.clone())
                     .boxed(),
             );
         }
         let nodes = self.nodes().cloned();
-        parts.tasks.spawn(crate::entrance::in_service::run(parts.context.clone(), nodes).boxed());
+        parts.tasks.spawn(crate::ingress::in_service::run(parts.context.clone(), nodes).boxed());
         let dispatcher = parts.dispatcher.clone();
         parts.tasks.spawn(async move { dispatcher.run().await }.boxed());
         let roles = parts.roles.clone();

@@ -1,8 +1,8 @@
 //! What the leader asks of registries, through the node that it runs on.
 
 use async_trait::async_trait;
-use shoal_model::digest::Digest;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
 use shoal_model::rpc::RpcError;
 use shoal_model::spec::Platform;
 

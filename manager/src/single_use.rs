@@ -1,4 +1,4 @@
-//! Join tokens that admit one node each, beside the two standing tokens of a cluster.
+//! Join tokens that admit one node each, beside the two permanent tokens of a cluster.
 
 use shoal_model::cluster::{Redacted, SingleUseToken};
 use shoal_model::{Cluster, NodeRole, Timestamp};
@@ -41,7 +41,7 @@ pub(crate) fn after_use(cluster: &Cluster, used: &SingleUseToken) -> Cluster {
     cluster
 }
 
-/// The role's standing secret is part of the digest, so whatever rotates it also revokes these
+/// The role's permanent secret is part of the digest, so whatever rotates it also revokes these
 /// tokens.
 fn digest(cluster: &Cluster, role: NodeRole, secret: &Redacted<String>) -> [u8; 32] {
     let standing = match role {

@@ -2,8 +2,8 @@
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreAction};
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::store::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreAction};
 use shoal_model::{RaftNodeId, Timestamp, Version};
 use shoal_rules::IdSource;
 use shoal_store::Store;

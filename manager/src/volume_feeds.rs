@@ -1,10 +1,10 @@
 //! The open streams about volumes, one for each node, and what each has last reported.
 
-use crate::claims::NodeReports;
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::volume::found::FoundData;
 use shoal_model::volume::status::StandbyCopy;
 use shoal_model::{NodeId, Opaque, Volume};
+use shoal_rules::cluster::claims::NodeReports;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -133,7 +133,7 @@ impl VolumeFeeds {
         reported.is_some_and(|reported| reported.snapshots == copy.snapshots)
     }
 
-    /// Whether the holder says that it does not have the volume's data.
+    /// Whether the primary node says that it does not have the volume's data.
     pub(crate) fn is_missing(&self, volume: &Volume) -> bool {
         let guard = self.term();
         let report =

@@ -6,35 +6,25 @@
 //!
 //! # Modules
 //!
-//! * `spec` holds what a user declares. `cluster`, `node`, `service`, `task`, `network`, `volume`,
-//!   `secret` and `stack` hold the objects of the store.
-//! * `command` holds the entries of the Raft log. `control` holds the requests of users, `session`
-//!   the messages between an agent and the leader, and `netstate` and `ingress` the network state
-//!   that nodes receive.
-//! * `codec` is the only binary codec: bincode, with tags for fields that were added later. See
-//!   docs/explanations/formats.md.
-//! * `container`, `reference` and `platform` parse signals, capabilities, sysctls, ulimits, image
-//!   references and platforms. Nothing else parses them, so managers, nodes and the client always
-//!   agree on their meaning.
-//! * `schedule` and `zone` describe when a job runs. A schedule contains the rules of its time
-//!   zone, so every manager computes the same times.
-//! * `route` holds routes, and `route_options` those of their options that change requests or
-//!   responses.
-//! * `failed_requests` has the records of requests that failed, and `path_pattern` groups paths.
-//! * `lifecycle` says whether containers live as under Swarm or as under Compose.
-//! * `route_defaults` says how a service is updated where its spec is silent.
-//! * `entrance` holds the ingress nodes that are in service, which DNS records and floating
-//!   addresses follow.
-//! * `floating` has those addresses, and the orders that nodes get about them.
-//! * `clones` has the records and messages about several machines with one node's key.
-//! * `access` holds roles, grants, identities and their credentials.
-//! * `redact` removes what may hold a password from the values that viewers and the read-only
-//!   socket get.
-//! * `sentence` keeps the names in a text apart from its words, so that they can be hidden.
-//! * `template` expands the placeholders in a spec.
-//! * `indexed_map` is the map in which a node keeps its services and tasks, so that it finds those
-//!   of one change at once.
-//! * `survey` holds what the leader asks proxies about failing requests, and their answers.
+//! | module | what it holds |
+//! |---|---|
+//! | [`codec`] | the only binary codec: bincode, with tags for fields that were added later |
+//! | [`primitives`] | ids, times, labels and other small values |
+//! | [`rpc`] | the remote calls, and who may make each |
+//! | [`image`] | image references and digests |
+//! | [`route`] | routes, their options, and what proxies are sent and report |
+//! | [`storage`] | the settings and records of backups, standby copies and bind mounts |
+//! | [`spec`] | what a user declares about a service |
+//! | [`cluster`], [`service`], [`task`], [`network`], [`volume`], [`secret`], [`stack`] | objects |
+//! | [`ingress`] | the ingress nodes in service, certificates, DNS names and floating IPs |
+//! | [`access`] | roles, grants, identities and their credentials |
+//! | [`monitoring`] | conditions, alerts and events |
+//! | [`store`] | the list of object kinds, and the entries of the Raft log |
+//! | [`messages`] | the messages between the managers and the nodes |
+//! | [`control`] | users' requests, their responses, and the redaction of passwords in those |
+//!
+//! Signals, capabilities, sysctls, ulimits, image references and platforms are parsed only here, so
+//! managers, nodes and the client always agree on their meaning.
 //!
 //! # What it never does
 //!
@@ -52,120 +42,47 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
-pub mod alert;
-pub mod audit;
-mod author;
-pub mod automation;
-mod autoscale;
-pub mod certificate;
-pub mod clones;
 pub mod cluster;
 pub mod codec;
-pub mod command;
-pub mod command_line;
-pub mod condition;
-pub mod container;
 pub mod control;
-pub mod device;
-pub mod digest;
-pub mod dns_name;
-pub mod dns_record;
-pub mod entrance;
-pub mod error;
-pub mod event;
-pub mod exposed;
-pub mod failed_requests;
-pub mod fence;
-pub mod floating;
-mod go_template;
-pub mod hash;
-pub mod history;
-pub mod host_path;
-pub mod id;
-pub mod images;
-pub mod indexed_map;
+pub mod image;
 pub mod ingress;
-pub mod ingress_check;
-pub mod level;
-pub mod lifecycle;
-mod meta;
-pub mod mount;
-pub mod mount_content;
-pub mod netstate;
-mod netstate_changes;
+pub mod messages;
+pub mod monitoring;
 pub mod network;
-pub mod node;
-pub mod object;
-pub mod one_off;
-mod opaque;
-pub mod path_pattern;
-pub mod placement;
-pub mod platform;
-pub mod probe;
-pub mod project_files;
-pub mod proof;
-mod protocol;
-pub mod query;
-pub mod quote;
-pub mod rank;
-pub mod reach;
-pub mod readings;
-mod recorded_stack;
-pub mod redact;
-mod redacted;
-pub mod reference;
-pub mod registry_login;
-pub mod release;
-pub mod relocation;
-pub mod replica_group;
-pub mod request_counts;
-pub mod resources;
-mod role;
+pub mod primitives;
 pub mod route;
-pub mod route_defaults;
-pub mod route_options;
-pub mod route_probe;
 pub mod rpc;
-pub mod schedule;
 pub mod secret;
-pub mod sentence;
 pub mod service;
-pub mod session;
 pub mod spec;
-pub mod sqlite;
 pub mod stack;
-pub mod stack_images;
-mod storage;
-pub mod survey;
+pub mod storage;
+pub mod store;
 pub mod task;
-pub mod template;
 pub mod testing;
-pub mod time;
-pub mod traefik;
-pub mod variables;
 pub mod volume;
-pub mod zone;
 
-pub use author::Author;
+pub use cluster::node::{Availability, Node, NodeDescription, NodeSpec, NodeState, NodeStatus};
 pub use cluster::{Cluster, ClusterSpec};
-pub use id::{CertificateId, CredentialId, IdentityId};
-pub use id::{
+pub use codec::opaque::Opaque;
+pub use messages::netstate::NetState;
+pub use network::{AddressLease, Attachment, Endpoint, Network, NetworkSpec};
+pub use primitives::author::Author;
+pub use primitives::id::{CertificateId, CredentialId, IdentityId};
+pub use primitives::id::{
     ClusterId, ContainerId, DeploymentId, NetworkId, NodeId, OperationId, RaftNodeId, SecretId,
     ServiceId, SessionId, StackId, TaskId, VolumeId,
 };
-pub use meta::{Labels, Meta, Version};
-pub use netstate::NetState;
-pub use network::{AddressLease, Attachment, Endpoint, Network, NetworkSpec};
-pub use node::{Availability, Node, NodeDescription, NodeSpec, NodeState, NodeStatus};
-pub use opaque::Opaque;
-pub use recorded_stack::{RecordedStack, is_named_after};
-pub use resources::Resources;
-pub use role::NodeRole;
+pub use primitives::meta::{Labels, Meta, Version};
+pub use primitives::recorded_stack::{RecordedStack, is_named_after};
+pub use primitives::resources::Resources;
+pub use primitives::role::NodeRole;
+pub use primitives::time::Timestamp;
 pub use secret::Secret;
 pub use service::Service;
 pub use spec::{ContainerSpec, ServiceMode, ServiceSpec, TaskSpec};
 pub use task::{Task, TaskState, TaskStatus};
-pub use time::Timestamp;
 pub use volume::Volume;
 
 /// The value of `Version` and `ServerVersion`: the release of Docker whose behaviour clients may

@@ -152,7 +152,7 @@ pub struct Subnets {
     pub ipv4: Ipv4Net,
     /// The address that containers see as their router. No host has it; every host answers for it.
     pub gateway: Ipv4Addr,
-    /// Where leases and virtual addresses are taken from; within `ipv4`.
+    /// Where leases and virtual IPs are taken from; within `ipv4`.
     pub range: Ipv4Net,
     /// IPv6, at least as many host bits as IPv4 has.
     pub ipv6: Option<Ipv6Net>,
@@ -241,7 +241,7 @@ pub struct NetworkAttachment {
     pub aliases: Vec<String>,
 }
 
-/// The virtual address of a service in one network.
+/// The virtual IP of a service in one network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ServiceVip {
     pub network_id: NetworkId,

@@ -2,8 +2,8 @@
 //! read back.
 
 use crate::codec::Setting;
-use crate::error::ReportedError;
-use crate::redacted::Redacted;
+use crate::primitives::error::ReportedError;
+use crate::primitives::redacted::Redacted;
 use crate::{Labels, Meta, SecretId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -44,7 +44,7 @@ pub struct SecretSpec {
     pub kind: SecretKind,
     pub name: String,
     pub labels: Labels,
-    /// The data has placeholders, see [`crate::template::for_file`].
+    /// The data has placeholders, see [`crate::service::template::for_file`].
     pub templated: bool,
     pub on_change: OnChange,
 }

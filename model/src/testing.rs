@@ -6,9 +6,9 @@
 //! Production code never calls it, so the linker drops it from the binary.
 
 use crate::cluster::{JoinSecret, RootCa};
-use crate::history::History;
-use crate::redacted::Redacted;
-use crate::schedule::Runs;
+use crate::primitives::redacted::Redacted;
+use crate::primitives::schedule::Runs;
+use crate::service::history::History;
 use crate::spec::OnPartition;
 use crate::{
     Cluster, ClusterId, ClusterSpec, Meta, Node, NodeId, NodeRole, NodeSpec, NodeState, NodeStatus,
@@ -16,7 +16,7 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// A cluster with an empty authority and empty secrets.
+/// A cluster with an empty CA and empty secrets.
 pub fn cluster(spec: ClusterSpec) -> Cluster {
     let secret =
         || JoinSecret { secret: Redacted(String::new()), expires_at: None, uses_left: None };
@@ -35,7 +35,7 @@ pub fn cluster(spec: ClusterSpec) -> Cluster {
         access_port: None,
         backup_policy: None,
         backups: Default::default(),
-        rehearsals: Default::default(),
+        restore_tests: Default::default(),
         audit: Default::default(),
         unlock_key: None,
         next_unlock_key: None,
@@ -82,7 +82,7 @@ pub fn service(id: ServiceId, spec: ServiceSpec) -> Service {
         vips: Vec::new(),
         ports: Vec::new(),
         pending_delete: false,
-        rebalance: crate::placement::Rebalance::default(),
+        rebalance: crate::spec::placement::Rebalance::default(),
         rerun_at: None,
         automation: Default::default(),
         history: History::default(),

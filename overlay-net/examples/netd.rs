@@ -15,7 +15,7 @@ fn main() -> ExitCode {
     match netd::main(&NetdArgs { run_root }) {
         Ok(()) => ExitCode::SUCCESS,
         Err(err) => {
-            eprintln!("{}", shoal_model::error::chain(&err));
+            eprintln!("{}", shoal_model::primitives::error::chain(&err));
             ExitCode::FAILURE
         }
     }

@@ -3,7 +3,8 @@
 //!
 //! An open TCP connection to a backend that is gone is reset first, because its client may wait for
 //! an answer for ever: the entry is marked as dead, the client is nudged into sending a packet, and
-//! the packet filter answers that with a reset. A backend that was restarted answers by itself.
+//! the packet filter answers that with a reset. A backend that was restarted sends the reset
+//! itself.
 
 use crate::host_addresses::host_addresses;
 use crate::nft::{Attrs, attributes, request};
@@ -106,7 +107,7 @@ fn to_forget(
                 || what.resting.contains(&reply.source)
                 || what.first.as_ref().is_some_and(is_stray)
         }
-        // A UDP flow that began before its virtual address or published port existed leads nowhere,
+        // A UDP flow that began before its virtual IP or published port existed leads nowhere,
         // so it is forgotten.
         UDP => is_to_new_target,
         _ => false,
@@ -176,7 +177,7 @@ pub(crate) fn forget(what: &StaleFlows) -> io::Result<Walk> {
     }
     if !open.is_empty() {
         // Clients are nudged on a detached thread, so that the next change of the network does not
-        // wait for that. The thread ends by itself.
+        // wait for that. The thread exits when it is done.
         std::thread::Builder::new().name("resets".to_owned()).spawn(move || wake_clients(open))?;
     }
     Ok(Walk { forgotten, ..walk })
@@ -262,7 +263,7 @@ mod tests {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Tracks a connection from a fixed client port to the virtual address, balanced to `backend`.
+    /// Tracks a connection from a fixed client port to the virtual IP, balanced to `backend`.
     fn begin(backend: &str) {
         begin_with("", backend);
     }

@@ -45,7 +45,7 @@ impl InstanceTag {
     }
 
     /// The name of the host's end of the veth pair for `key`, which is a network and an address.
-    /// The next holder of that address finds a leftover link by this name. Links that are `apart`
+    /// The next owner of that address finds a leftover link by this name. Links that are `apart`
     /// don't reach each other.
     pub fn veth_name(&self, key: &str, apart: bool) -> String {
         let mut hash = fnv(key.as_bytes());

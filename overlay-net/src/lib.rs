@@ -20,10 +20,10 @@
 //!   also handles peers, the rotation of keys, and relays.
 //! * `netd` is the process that keeps running while the daemon restarts. It holds the userspace
 //!   WireGuard device and the containers' resolvers, and it answers probes.
-//! * `dns` answers the names that come from the managers and from the engine.
+//! * `dns` resolves the names that come from the managers and from the engine.
 //! * `probe` finds the peers that this node can't reach. It probes only a few of them while the
 //!   node sends no traffic.
-//! * `floating` holds the floating addresses that the leader gives to this node, and announces them
+//! * `floating` holds the floating IPs that the leader gives to this node, and announces them
 //!   on their links.
 //! * `memory` saves what the daemon has learnt about its peers for the next daemon. The file is
 //!   only a hint.
@@ -33,12 +33,12 @@
 //!
 //! This crate never runs `ip`, `nft` or `wg`. Everything goes through netlink, so a bare machine
 //! needs nothing but this binary; only a running firewalld is asked through its own program. It
-//! also invents no address: subnets and addresses are given to it.
+//! also allocates no addresses: the caller supplies subnets and addresses.
 //!
 //! # Invariants
 //!
 //! * Every kernel object that Shoal makes is marked as its own, by the instance's tag in its name,
-//!   by its link group, by its origin or, for a floating address, by its metric. Only such objects
+//!   by its link group, by its origin or, for a floating IP, by its metric. Only such objects
 //!   are ever deleted.
 //! * Applying a plan a second time changes nothing.
 //! * Planning only the services that have changed (`NetState::changed_parts`) gives the same result

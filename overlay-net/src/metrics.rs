@@ -1,4 +1,4 @@
-//! The numbers of a node's networks, for monitoring.
+//! Metrics of a node's networks.
 
 use crate::check::PeerCheck;
 use crate::dns::DnsCounters;

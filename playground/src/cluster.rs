@@ -1,4 +1,4 @@
-//! A cluster on the playground: hosts, daemons, joined.
+//! Starts the playground's hosts and their daemons, and joins them into a cluster.
 
 use crate::Switch;
 use crate::error::PlaygroundError;

@@ -1,4 +1,4 @@
-//! The main job on one machine, shown and verified step by step: `shoal playground demo`.
+//! `shoal playground demo`: runs a cluster on one machine, and verifies each step as it shows it.
 
 use crate::error::PlaygroundError;
 use crate::host::{DaemonOptions, wait_until_async};

@@ -20,7 +20,8 @@ pub struct HostInitArgs {
     /// The pinned network namespace.
     pub netns: PathBuf,
     pub hostname: String,
-    /// End when standard input ends: the host does not outlive the holder of the other end.
+    /// Exit when standard input closes, so that the host does not outlive the process at its
+    /// other end.
     pub tethered: bool,
 }
 
@@ -103,8 +104,8 @@ fn silence() -> io::Result<()> {
     Ok(())
 }
 
-/// Mounts a host's own file systems: /proc for its processes, /sys for its links with the cgroups
-/// put back, /run.
+/// Mounts a host's own file systems: /proc for its processes, /sys for its network links (with the
+/// cgroups mounted again inside it), and /run.
 fn prepare(args: &HostInitArgs) -> io::Result<()> {
     nix::unistd::setsid()?;
     sethostname(&args.hostname)?;

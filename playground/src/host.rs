@@ -1,4 +1,4 @@
-//! One host: its init, its daemon, commands in it.
+//! One simulated host: starts its init process and its daemon, and runs commands in it.
 
 use crate::error::PlaygroundError;
 use crate::size::HostSize;
@@ -225,13 +225,13 @@ impl Host {
         if self.has_disk { self.wait_for_disk().await } else { Ok(()) }
     }
 
-    /// Removes the host's floating addresses. Its network namespace outlives the host, and must not
-    /// go on answering for them.
+    /// Removes the host's floating IPs. Its network namespace outlives the host, and must not keep
+    /// responding on them.
     async fn forget_addresses(&self) -> Result<(), PlaygroundError> {
         // A playground that is half removed has no namespaces any more.
         let Ok(netlink) = netns::connect_in(self.netns.clone()).await else { return Ok(()) };
         forget_floating_addresses(&netlink).await.map_err(|err| PlaygroundError::Network {
-            action: format!("remove the floating addresses of host `{}`", self.name),
+            action: format!("remove the floating IPs of host `{}`", self.name),
             err: Box::new(err),
         })
     }

@@ -1,4 +1,4 @@
-//! The demo's image, made of nothing but this program.
+//! Builds the demo's image, which contains only this program.
 
 use crate::error::PlaygroundError;
 use crate::{Cluster, ClusterOptions};

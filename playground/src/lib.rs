@@ -1,11 +1,14 @@
-//! Hosts as namespaces on one machine: behind `shoal playground`, the multi-host tests and chaos.
+//! Simulates hosts with Linux namespaces on one machine, for `shoal playground`, the multi-host
+//! tests and the chaos tests.
 //!
-//! A host is a network namespace (which outlives it, as a machine's place in the rack does), and a
-//! process tree with its own mount, process, UTS and IPC namespaces under a small init. *Host
-//! killed* is SIGKILL to that init: the kernel then kills all it ran, at once. *Cable cut* is the
-//! host's port on the switch set down: no FIN, no RST. A host with a disk of its own also loses
-//! what it has not synced when it is killed. The switch is a bridge in a namespace of its own
-//! without an uplink, so that no traffic can leave the machine.
+//! A host is a process tree under a small init, with its own mount, PID, UTS and IPC namespaces. It
+//! also has a network namespace, which persists while the host is off. Two faults can be injected:
+//!
+//! * *Killing a host* sends SIGKILL to its init, and the kernel then kills all its processes at
+//!   once. A host with its own disk also loses its unsynced writes.
+//! * *Cutting a cable* sets the host's port on the switch down, so peers get no FIN and no RST.
+//!
+//! The switch is a bridge in its own namespace. It has no uplink, so no traffic leaves the machine.
 
 mod cgroups;
 mod check;

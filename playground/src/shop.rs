@@ -1,4 +1,4 @@
-//! The demo's second service: in a network across hosts, with a port that every host answers.
+//! The demo's second service, which uses an overlay network and publishes a port on every host.
 
 use crate::Cluster;
 use crate::error::PlaygroundError;
@@ -171,7 +171,7 @@ pub(crate) async fn route(cluster: &Cluster) -> Result<((), String), PlaygroundE
     let client = cluster.host(CLIENT)?;
     let route = format!("{SITE}:{PORT}");
     first.shoal(["svc", "update", "--detach", "--route-add", &route, SERVICE]).await?;
-    let root = wait_until_async("the local authority has a root", STEP_MAX, async || {
+    let root = wait_until_async("the local CA has a root certificate", STEP_MAX, async || {
         Ok(first.shoal(["cert", "root"]).await.map_err(|error| error.to_string()))
     })
     .await?;

@@ -197,7 +197,7 @@ impl State {
         }
         note(Switch::remove(&self.dir).await);
         note(cgroups::remove_tree(&cgroup_root(&self.dir)));
-        note(remove_folder(&self.dir).await.map_err(|err| PlaygroundError::File {
+        note(remove_directory(&self.dir).await.map_err(|err| PlaygroundError::File {
             action: "remove",
             path: self.dir.clone(),
             err,
@@ -206,9 +206,9 @@ impl State {
     }
 }
 
-/// Removes a playground's folder. On btrfs it can hold read-only snapshots of volumes, which are
-/// made writable first.
-async fn remove_folder(dir: &Path) -> io::Result<()> {
+/// Removes a playground's directory. On btrfs it can contain read-only snapshots of volumes, which
+/// are made writable first.
+async fn remove_directory(dir: &Path) -> io::Result<()> {
     /// The inode number of the top directory of every subvolume.
     const SUBVOLUME_INODE: &str = "256";
     match std::fs::remove_dir_all(dir) {

@@ -8,9 +8,9 @@ use crate::paths::PathLimit;
 use crate::request::{TaskRequest, host_ports};
 use crate::task_map::TaskMap;
 use crate::volumes::Volumes;
-use shoal_model::host_path::HostPath;
-use shoal_model::resources::generic_needs;
+use shoal_model::primitives::resources::generic_needs;
 use shoal_model::spec::{Placement, Protocol};
+use shoal_model::storage::host_path::HostPath;
 use shoal_model::{
     Node, NodeId, Resources, ServiceId, Task, TaskId, TaskSpec, TaskState, Timestamp, Volume,
 };

@@ -4,7 +4,7 @@
 //! case; a label that a node does not have is the empty text, so `!=` holds for it; `node.ip` takes
 //! an address or a network.
 
-use shoal_model::platform::placement_architecture;
+use shoal_model::spec::platform::placement_architecture;
 use shoal_model::{Node, NodeDescription};
 use std::borrow::Cow;
 use std::fmt;

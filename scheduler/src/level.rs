@@ -1,4 +1,4 @@
-//! Which running task would be better off on another node.
+//! Rebalancing: finds a running task that would be better placed on another node.
 //!
 //! Nodes are compared as for a new task, and a move must make the task's place strictly better once
 //! it has left the old one. Each move therefore lowers a sum of squares, so that moves come to an

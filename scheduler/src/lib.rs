@@ -10,11 +10,10 @@
 //!
 //! * `schedule` has the stages of placement in their order, so start reading there.
 //! * `filter` decides whether a node can take a task, and `spread` ranks the nodes that can.
-//! * `constraint`, `relation` and `volumes` have the rules for constraints, for affinities and for
-//!   volumes.
-//! * `paths` has the rule for the paths of nodes that tasks bind.
-//! * `memory` has the measured memory, by which nodes with room come first.
-//! * `level` looks for moves.
+//! * `constraint`, `relation` and `volumes` have the rules for constraints, affinities and volumes.
+//! * `paths` has the rule for the host paths that tasks bind-mount.
+//! * `memory` has the measured memory, so that nodes with enough free memory are preferred.
+//! * `level` finds the moves that rebalance a service.
 //!
 //! # What it never does
 //!

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 /// The memory that one pass of placement hands out, in bytes.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryBudget {
-    /// A node that is not listed has room for everything.
+    /// A node that is not listed counts as having enough memory for everything.
     spare: BTreeMap<NodeId, i64>,
     needs: BTreeMap<ServiceId, i64>,
     /// What each placement has taken, in case it is taken back.
@@ -35,7 +35,7 @@ impl MemoryBudget {
         self.spare.get(&node_id).is_some_and(|spare| *spare < 0)
     }
 
-    /// What the node lacks for one more task of the service. Zero if it has room.
+    /// What the node lacks for one more task of the service. Zero if it has enough memory.
     pub fn lack(&self, service_id: ServiceId, node_id: NodeId) -> i64 {
         let spare = self.spare.get(&node_id);
         spare.map_or(0, |spare| self.need(service_id).saturating_sub(*spare).max(0))

@@ -1,6 +1,6 @@
 //! One node as the scheduler sees it.
 
-use shoal_model::node::DiskShortage;
+use shoal_model::cluster::node::DiskShortage;
 use shoal_model::spec::Protocol;
 use shoal_model::{Node, NodeId, Resources, TaskId};
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub(crate) struct NodeEntry {
     pub(crate) tasks: u32,
     /// How many of those tasks should keep running.
     pub(crate) wanted_tasks: u32,
-    /// Host ports with their holders.
+    /// Host ports with their owners.
     pub(crate) ports: BTreeMap<(Protocol, u16), Vec<PortHolder>>,
 }
 

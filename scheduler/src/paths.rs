@@ -1,7 +1,7 @@
 //! The nodes to which the binds of a task restrict it. The store checks the same rule.
 
 use crate::constraint;
-use shoal_model::host_path::{
+use shoal_model::storage::host_path::{
     BindData, HostBind, HostPath, PathHolder, PathKind, is_of_system, overlap,
 };
 use shoal_model::{Node, NodeId, TaskSpec};
@@ -36,7 +36,7 @@ impl<'a> PathLimit<'a> {
         node: &dyn Fn(NodeId) -> Option<&'n Node>,
     ) -> Vec<Self> {
         // If this spec's constraints exclude the node on which another service holds the path, the
-        // two services mean different data, so that holder does not count.
+        // two services mean different data, so that owner does not count.
         let is_allowed = |holder: &PathHolder| {
             let constraints = constraint::parse(&spec.placement.constraints).unwrap_or_default();
             node(holder.node_id).is_none_or(|node| constraints.iter().all(|it| it.matches(node)))

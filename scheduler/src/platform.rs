@@ -1,8 +1,8 @@
 //! Whether a node can run an image.
 
 use shoal_model::Node;
-use shoal_model::platform::placement_architecture;
 use shoal_model::spec::Platform;
+use shoal_model::spec::platform::placement_architecture;
 
 /// Whether one of `platforms` is the node's; an empty list and empty fields match any.
 pub fn platform_matches(platforms: &[Platform], node: &Node) -> bool {

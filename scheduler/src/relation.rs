@@ -1,6 +1,6 @@
-//! The affinities that bind a service, and what they take for one place.
+//! The affinity rules that apply to a service, and which nodes they count as one location.
 
-use shoal_model::placement::{Affinity, AffinityKind};
+use shoal_model::spec::placement::{Affinity, AffinityKind};
 use shoal_model::{Node, NodeId, ServiceId};
 
 /// An affinity as it concerns one service: its own, or one by which another service names it.

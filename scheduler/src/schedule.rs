@@ -11,8 +11,8 @@ use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::{NodeId, ServiceId, TaskId, Timestamp};
 use std::collections::BTreeSet;
 
-/// The most nodes that `walk` looks at for one task, before all nodes are ranked for the task's
-/// group instead.
+/// The maximum number of nodes that `walk` looks at for one task, before all nodes are ranked for
+/// the task's group instead.
 const WALK_NODES_MAX: usize = 64;
 
 /// A group is ranked as a whole when it has more than one task per this many nodes.
@@ -94,8 +94,8 @@ pub fn explain(cluster: &Cluster, request: &TaskRequest) -> Vec<NodeRefusal> {
         .collect()
 }
 
-/// Returns a node as a candidate for the task, with `unknown` standing in for a node that the
-/// cluster does not know.
+/// Returns a node as a candidate for the task, with `unknown` in place of a node that the cluster
+/// does not know.
 fn candidate_of<'a>(
     cluster: &'a Cluster,
     node_id: NodeId,
@@ -297,7 +297,7 @@ fn walk(
                 && !cluster.is_unreachable(request, candidate.node.id)
                 && !scope.failing.contains(&candidate.node.id)
                 && cluster.memory.lack(request.service_id, candidate.node.id) == 0
-                && filters.room(candidate)
+                && filters.capacity(candidate)
         };
         let placement = &first.spec.placement;
         let best = cluster.least_loaded(placement, &scope.eligible, WALK_NODES_MAX, accept);
@@ -329,7 +329,7 @@ fn rank(
         placements.push((request.task_id, best.node_id));
         cluster.place(request, best.index);
         let candidate = cluster.candidate(first.service_id, best.index);
-        let fits = filters.room(candidate);
+        let fits = filters.capacity(candidate);
         ranking.took(fits.then(|| scope.rank(cluster, &filters, candidate, best.index)));
     }
 }
@@ -345,7 +345,7 @@ fn ranked(
     let service_use = cluster.service_use(request.service_id);
     let rank_if_fits = |index: u32| {
         let candidate = cluster.candidate_with(service_use, index);
-        (candidate.node.takes_tasks() && filters.room(candidate))
+        (candidate.node.takes_tasks() && filters.capacity(candidate))
             .then(|| scope.rank(cluster, filters, candidate, index))
     };
     if ranking.is_flat() {

@@ -1,4 +1,4 @@
-//! Which of the nodes that fit comes first.
+//! Ranks the nodes that fit a task.
 //!
 //! Without placement preferences: nodes that do not keep failing the service, then fewest missed
 //! affinities, then the least lack of memory, then fewest tasks of the service, then fewest tasks,

@@ -48,7 +48,7 @@ impl<T> TaskMap<T> {
             }
             Err(place) => {
                 if list.is_empty() {
-                    // Without this, the first insertion would allocate room for four entries.
+                    // Without this, the first insertion would allocate space for four entries.
                     list.reserve_exact(1);
                 }
                 list.insert(place, (id, value));

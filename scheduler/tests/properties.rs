@@ -3,7 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test may fail")]
 
 use proptest::prelude::*;
-use shoal_model::placement::{Affinity, AffinityKind};
+use shoal_model::spec::placement::{Affinity, AffinityKind};
 use shoal_model::spec::{PortConfig, Protocol, PublishMode, TaskSpec};
 use shoal_model::volume::SlotKey;
 use shoal_model::{
@@ -412,8 +412,8 @@ proptest! {
         }
         for task in world.tasks.iter().filter(|task| task.node_id.is_none()) {
             for node in &world.nodes {
-                let has_room = allowed(node, task, &used(node, &world.tasks));
-                prop_assert!(!has_room || breaks_rule(&world, task, node));
+                let has_space = allowed(node, task, &used(node, &world.tasks));
+                prop_assert!(!has_space || breaks_rule(&world, task, node));
             }
         }
     }

@@ -7,9 +7,9 @@ confined='shoal-default (enforce)'
 
 # shellcheck source=../it/harness/checks.sh
 . "$(dirname "$0")/checks.sh"
-on_wrong=abort is_compares=text
+is_compares=text
 
-shoal info --format '{{.SecurityOptions}}' | grep -q name=apparmor || abort "info does not name AppArmor"
+shoal info --format '{{.SecurityOptions}}' | grep -q name=apparmor || fail "info does not name AppArmor"
 
 # The first process, the process 1 of `--init`, and an exec. Without new privileges, the change of profile still works.
 shoal run -d --name confined --init --security-opt no-new-privileges "$image" sleep 999 >/dev/null
@@ -38,9 +38,9 @@ attempts='
     try trace "ls /proc/1/root/"
     try own ": >>/proc/self/oom_score_adj"
     try cgroup ": >>/sys/fs/cgroup/cgroup.procs"'
-attempt() { shoal run --rm --privileged --pid host --security-opt "apparmor=$1" "$image" sh -c "$attempts"; }
-is 'mount sysctl sysrq irq kcore sys firmware signal trace own cgroup ' attempt unconfined
-is 'own cgroup ' attempt shoal-default
+allowed_by() { shoal run --rm --privileged --pid host --security-opt "apparmor=$1" "$image" sh -c "$attempts"; }
+is 'mount sysctl sysrq irq kcore sys firmware signal trace own cgroup ' allowed_by unconfined
+is 'own cgroup ' allowed_by shoal-default
 
 printf 'FROM %s\nRUN grep -x "%s" %s\n' "$image" "$confined" $label | shoal build --quiet - >/dev/null
 
@@ -48,7 +48,7 @@ printf 'FROM %s\nRUN grep -x "%s" %s\n' "$image" "$confined" $label | shoal buil
 echo 'profile mine flags=(attach_disconnected) { file, signal, }' | apparmor_parser --replace --skip-cache
 is 'mine (enforce)' shoal run --rm --security-opt apparmor=mine "$image" cat $label
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-shoal run --rm --security-opt apparmor=missing "$image" true 2>&1 | grep -q 'profile `missing`' || abort "a missing profile"
+shoal run --rm --security-opt apparmor=missing "$image" true 2>&1 | grep -q 'profile `missing`' || fail "a missing profile"
 shoal run -d --name older "$image" sleep 999 >/dev/null
 printf shoal-default >/sys/kernel/security/apparmor/.remove
 is unconfined shoal exec older cat $label

@@ -12,7 +12,7 @@ pub(crate) struct Case {
     pub(crate) tests: &'static [&'static str],
     /// Tests that can't run in the guest, and why.
     pub(crate) not: &'static [(&'static str, &'static str)],
-    /// How many tests the program may leave out by itself.
+    /// How many tests the program itself may skip.
     pub(crate) ignored: u32,
     /// Options for the program.
     pub(crate) options: &'static [&'static str],
@@ -41,8 +41,8 @@ impl Case {
         names.is_empty() || names.iter().any(|name| name == self.name)
     }
 
-    /// The last part of its crate's folder.
-    pub(crate) fn folder(&self) -> &'static str {
+    /// The last part of its crate's directory.
+    pub(crate) fn directory(&self) -> &'static str {
         self.package.trim_start_matches("shoal-")
     }
 }
@@ -87,7 +87,7 @@ pub(crate) const CASES: &[Case] = &[
             "root_limits_are_applied_or_discarded_with_a_warning",
             "root_size_limits_hold_or_are_refused",
             "root_container_that_takes_too_much_is_killed_and_reported",
-            "root_names_and_virtual_addresses_reach_tasks_on_every_host",
+            "root_names_and_virtual_ips_reach_tasks_on_every_host",
             "root_published_port_answers_on_every_node_and_shows_the_clients_address",
             "root_mesh_is_checked_and_its_keys_are_changed_on_demand",
         ],

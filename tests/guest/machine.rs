@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-/// Longest time for everything, by this machine's clock. The cases need 20 minutes of a processor,
+/// Longest time for everything, by this machine's clock. The cases need 20 minutes on one CPU,
 /// which may be shared.
 const WALL_TIME_MAX: Duration = Duration::from_secs(60 * 60);
 /// Memory of the guest.
@@ -31,7 +31,7 @@ pub(crate) fn run(dir: &Path, kernel: &Kernel, plan: &Plan) -> Result<()> {
     let own = std::env::current_exe().context("failed to find this program")?;
     let modules = kernel.load_order(FIRST_MODULES)?;
     let archive = initramfs::build(&own, &modules, &plan.to_text());
-    let work = tempfile::tempdir_in(dir).context("failed to make a folder")?;
+    let work = tempfile::tempdir_in(dir).context("failed to create a directory")?;
     let initrd = work.path().join("initrd");
     let disk = work.path().join("disk");
     std::fs::write(&initrd, archive.context("failed to read what the guest starts with")?)?;
@@ -42,20 +42,20 @@ pub(crate) fn run(dir: &Path, kernel: &Kernel, plan: &Plan) -> Result<()> {
     }
     let began = Instant::now();
     let mut machine = start(kernel, &initrd, &disk)?;
-    let verdict = watch(&mut machine, began + WALL_TIME_MAX);
+    let outcome = watch(&mut machine, began + WALL_TIME_MAX);
     // The guest is killed unless it has switched itself off.
     if machine.try_wait()?.is_none() {
         machine.kill().context("failed to end the machine")?;
     }
     machine.wait()?;
     println!("guest: {:.0} s", began.elapsed().as_secs_f64());
-    verdict
+    outcome
 }
 
 fn start(kernel: &Kernel, initrd: &Path, disk: &Path) -> Result<Child> {
     let mut command = Command::new("qemu-system-x86_64");
     command.args(["-nodefaults", "-nographic", "-no-reboot", "-nic", "none"]);
-    // No help from this machine's processor is wanted, whatever it has. The guest's clock counts
+    // Hardware virtualisation is not used, even if it is available. The guest's clock counts
     // its instructions: a busy machine makes the tests longer and not late, so that they need no
     // other deadlines here than elsewhere.
     command.args(["-accel", "tcg", "-cpu", "max", "-smp", "1"]);
@@ -90,13 +90,13 @@ fn watch(machine: &mut Child, deadline: Instant) -> Result<()> {
             }
         }
     });
-    let mut verdict = None;
+    let mut outcome = None;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         match lines.recv_timeout(left) {
             Ok(line) => {
                 println!("{line}");
-                verdict = verdict.or_else(|| runner::verdict(&line));
+                outcome = outcome.or_else(|| runner::outcome(&line));
             }
             Err(RecvTimeoutError::Timeout) => {
                 bail!("the guest did not end within {WALL_TIME_MAX:?}");
@@ -107,7 +107,7 @@ fn watch(machine: &mut Child, deadline: Instant) -> Result<()> {
     if reader.join().is_err() {
         bail!("the console's reader failed");
     }
-    match verdict {
+    match outcome {
         Some(true) => Ok(()),
         Some(false) => bail!("tests failed in the guest"),
         None => bail!("the guest ended before its tests did"),

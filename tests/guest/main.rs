@@ -111,10 +111,10 @@ fn executable_of(line: &str, case: &cases::Case) -> Option<PathBuf> {
     let target = &message["target"];
     let id = message["package_id"].as_str()?;
     let is_test = message["profile"]["test"].as_bool()? && target["kind"][0] == "test";
-    // A package id is a URL with the crate's folder before the `#`. The crate's name follows only
-    // if it differs from the folder's.
-    let folder = case.folder();
-    let ours = id.contains(&format!("/{folder}#"));
+    // A package id is a URL with the crate's directory before the `#`. The crate's name follows
+    // only if it differs from the directory's.
+    let directory = case.directory();
+    let ours = id.contains(&format!("/{directory}#"));
     if !is_test || !ours || target["name"] != case.target {
         return None;
     }

@@ -5,7 +5,7 @@
 . ./scene.sh
 . ./hogs.sh
 trap 'dmesg | grep "Killed process" || true; systemctl poweroff -ff' EXIT
-# On one emulated processor, each attempt delays what it waits for.
+# On one emulated CPU, each attempt delays what it waits for.
 soon_pause=2
 soon_seconds=180
 

@@ -10,7 +10,7 @@ pub(crate) const PATH: &str = "/plan";
 /// The programs to run, and their locations.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// Folder of the kernel's modules, on the machine's file system.
+    /// Directory of the kernel's modules, on the machine's file system.
     pub(crate) modules: PathBuf,
     /// Cases to run; none: all.
     pub(crate) names: Vec<String>,

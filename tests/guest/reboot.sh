@@ -6,11 +6,11 @@ image=example/postgres
 
 step() { echo "guest: $*"; }
 
-# On one emulated processor, each attempt delays what it waits for.
+# On one emulated CPU, each attempt delays what it waits for.
 soon_pause=1
-attempt() { "$@" >attempt.txt 2>&1; }
+hushed() { "$@" >attempt.txt 2>&1; }
 
-# A client on another machine, for the firewall to judge.
+# A client on another machine, to test the firewall.
 plug_in_a_visitor() {
     ip netns add visitor
     ip link add wan type veth peer name eth0 netns visitor

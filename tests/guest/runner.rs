@@ -18,7 +18,7 @@ pub(crate) const SEARCH_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 
 /// The overall result, if this line from the guest reports it.
-pub(crate) fn verdict(line: &str) -> Option<bool> {
+pub(crate) fn outcome(line: &str) -> Option<bool> {
     if line.starts_with(FAILED) {
         return Some(false);
     }
@@ -88,7 +88,7 @@ fn run(case: &Case, plan: &Plan) -> Result<u32> {
         bail!("its output could not be read");
     };
     ended?;
-    summary.judge(plan.filters.is_empty(), case)
+    summary.evaluate(plan.filters.is_empty(), case)
 }
 
 /// Waits for a program; one that takes too long is killed with everything that it started in its
@@ -141,9 +141,9 @@ impl Summary {
         }
     }
 
-    /// Judges a case by its summary. A case without tests fails, because it has proven nothing. If
-    /// `whole`, it must have skipped exactly as many tests as it declares.
-    fn judge(&self, whole: bool, case: &Case) -> Result<u32> {
+    /// Evaluates a case from its summary. A case without tests fails, because it has proven
+    /// nothing. If `whole`, it must have skipped exactly as many tests as it declares.
+    fn evaluate(&self, whole: bool, case: &Case) -> Result<u32> {
         if !self.seen {
             bail!("it did not say how its tests ended");
         }
@@ -169,7 +169,7 @@ mod tests {
         let case = Case { ignored: 1, ..CASES[0] };
         let mut summary = Summary::default();
         lines.iter().for_each(|line| summary.read(line));
-        assert_eq!(summary.judge(true, &case).ok(), expected, "{lines:?}");
+        assert_eq!(summary.evaluate(true, &case).ok(), expected, "{lines:?}");
     }
 
     #[test]
@@ -186,8 +186,8 @@ mod tests {
 
     #[test]
     fn the_guest_says_how_it_ended() {
-        assert_eq!(verdict(PASSED), Some(true));
-        assert_eq!(verdict(&format!("{FAILED}mesh")), Some(false));
-        assert_eq!(verdict("test result: ok."), None);
+        assert_eq!(outcome(PASSED), Some(true));
+        assert_eq!(outcome(&format!("{FAILED}mesh")), Some(false));
+        assert_eq!(outcome("test result: ok."), None);
     }
 }

@@ -3,17 +3,18 @@
 //! They need root and the packages that `cargo xtask test` installs. Several run at a time, each
 //! with hosts of its own, so no test may assume that it is alone on the machine.
 //!
-//! Each folder is an area, with its scripts beside its tests, and `harness` has what they share.
-//! A module `ci` or `long` in a test's path chooses its lane; docs/contributing/tests.md says how.
+//! Each directory is an area, with its scripts beside its tests, and `harness` has what they share.
+//! A module `ci` or `long` in a test's path selects its test suite; docs/contributing/tests.md says
+//! how.
 #![expect(clippy::unwrap_used, reason = "a failed step is a failed test")]
 
 mod clients;
 mod cluster;
 mod containers;
 mod daemon;
-mod entrance;
 mod harness;
 mod images;
+mod ingress;
 mod monitoring;
 mod networks;
 mod releases;

@@ -45,6 +45,16 @@ fn every_page_is_in_the_table_of_contents() {
 }
 
 #[test]
+fn every_kind_of_condition_has_an_entry_that_says_what_to_do() {
+    let page = std::fs::read_to_string(root().join("docs/reference/conditions.md")).unwrap();
+    for kind in shoal_model::monitoring::condition::ConditionKind::ALL {
+        let heading = format!("`{}`\n", kind.as_str());
+        let entry = page.split("\n### ").find(|entry| entry.starts_with(&heading));
+        assert!(entry.is_some_and(|entry| entry.contains("**What to do:**")), "{heading}");
+    }
+}
+
+#[test]
 fn every_page_that_the_code_names_exists() {
     let mut missing = Vec::new();
     for file in files(&root(), "rs") {

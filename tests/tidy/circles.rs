@@ -1,7 +1,7 @@
 //! Neither the files nor the modules of a crate import each other in circles.
 //!
-//! A module is a file together with the folder of its submodules. Modules are compared with their
-//! siblings, at every depth. They can form a circle although their files form none: `a/x.rs`
+//! A module is a file together with the directory of its submodules. Modules are compared with
+//! their siblings, at every depth. They can form a circle although their files form none: `a/x.rs`
 //! imports `b.rs`, which imports `a/y.rs`.
 
 use crate::imports::{File, Import, code, imports, module, production_files};

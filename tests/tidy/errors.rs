@@ -4,7 +4,7 @@
 use crate::{root, source_files};
 use std::path::Path;
 
-/// The folders and modules that hold tests, benchmarks and tools.
+/// The directories and modules that hold tests, benchmarks and tools.
 const NOT_PRODUCTION: [&str; 5] = ["tests", "benches", "chaos", "xtask", "testing"];
 
 #[test]

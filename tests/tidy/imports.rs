@@ -6,7 +6,7 @@
 use crate::{root, source_files};
 use std::collections::BTreeMap;
 
-/// The path of an item. In an absolute one, the first segment is the crate's folder.
+/// The path of an item. In an absolute one, the first segment is the crate's directory.
 pub(crate) type Segments<'a> = Vec<&'a str>;
 
 /// The name of a file, relative to the root, and its [`code`].

@@ -7,8 +7,8 @@ use crate::root;
 /// those of both crates must repeat the root's.
 #[test]
 fn store_and_rules_have_no_clock_and_no_random_numbers() {
-    let [common, store, rules] = [".", "manager/store", "manager/rules"].map(|folder| {
-        std::fs::read_to_string(root().join(folder).join("clippy.toml")).expect("readable")
+    let [common, store, rules] = [".", "manager/store", "manager/rules"].map(|directory| {
+        std::fs::read_to_string(root().join(directory).join("clippy.toml")).expect("readable")
     });
     assert_eq!(store, rules, "both crates have the same bans");
     let wanted =
@@ -45,9 +45,9 @@ const REFUSALS: [(&str, &str); 9] = [
 const REPORTERS: [&str; 6] = [
     // A receiver did not accept the test alert.
     "alert.rs",
-    // The clients of the authority and of the DNS provider can't use the settings.
+    // The clients of the CA and of the DNS provider can't use the settings.
     "certificate.rs",
-    // An external authority did not sign.
+    // An external CA did not sign.
     "cluster.rs",
     // A node did not send its new key.
     "feeds.rs",

@@ -322,7 +322,7 @@ fn raft_library_stays_inside_the_manager() {
 }
 
 fn source_files(dir: &Path, found: &mut Vec<PathBuf>) {
-    for entry in std::fs::read_dir(dir).expect("readable folder").flatten() {
+    for entry in std::fs::read_dir(dir).expect("readable directory").flatten() {
         let path = entry.path();
         let name = entry.file_name();
         let is_generated = name == "target" || name == "node_modules";

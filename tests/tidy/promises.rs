@@ -110,13 +110,12 @@ fn fields_and_words(schema: &Value) -> BTreeSet<String> {
 /// The metrics, and Shoal's own keys in Compose files.
 fn others() -> Names {
     let metrics = documented("metrics.md", &["shoal_", "process_"], "node/daemon/src/metrics");
-    let pages = ["stacks.md", "project-files.md", "host-paths.md"];
-    let keys = pages.iter().flat_map(|it| documented(it, &["x-"], "lib/compose/src")).collect();
+    let keys = documented("compose.md", &["x-"], "lib/compose/src");
     Names::from([("metrics".to_owned(), metrics), ("stack keys".to_owned(), keys)])
 }
 
 /// The names on a page that have one of the `prefixes`. The page is written by hand, so a name
-/// counts only while it is also a string in the code of the folder `dir`.
+/// counts only while it is also a string in the code of the directory `dir`.
 fn documented(name: &str, prefixes: &[&str], dir: &str) -> BTreeSet<String> {
     let files = std::fs::read_dir(root().join(dir)).unwrap().map(|entry| entry.unwrap().path());
     let files = files.filter(|path| path.is_file() && !path.ends_with("tests.rs"));

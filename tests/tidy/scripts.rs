@@ -45,14 +45,23 @@ fn the_shared_functions_of_scripts_are_defined_once() {
     let read = |name| std::fs::read_to_string(root().join("tests/it/harness").join(name));
     let shared = ["checks.sh", "background.sh"].map(|name| read(name).expect("text")).concat();
     let names = shared.lines().filter_map(|line| Some(line.split_once("() {")?.0));
-    // Scripts are meant to redefine `attempt`, so it is exempt.
-    let names: Vec<_> = names.filter(|name| *name != "attempt").collect();
+    // Scripts are meant to redefine `hushed`, so it is exempt.
+    let names: Vec<_> = names.filter(|name| *name != "hushed").collect();
     let mut grep = Command::new("grep");
     grep.args(["-rnE", "--include=*.sh", "--include=*.rs"]).current_dir(root());
     grep.arg(format!(r"(^|;) *({})\(\) *[{{(]", names.join("|")));
     let output = grep.args(["tests/it", "tests/guest", "benches"]).output().expect("grep runs");
     let definitions = String::from_utf8_lossy(&output.stdout);
     assert_eq!(definitions.lines().count(), names.len(), "{definitions}");
+}
+
+#[test]
+fn a_failed_check_ends_its_shell() {
+    for shell in ["dash", "bash"] {
+        let script = root().join("tests/tidy/failed_checks.sh");
+        let output = Command::new(shell).arg(script).output().expect("the shell runs");
+        assert!(output.status.success(), "{shell}: {}", String::from_utf8_lossy(&output.stderr));
+    }
 }
 
 fn long_scripts(code: &str) -> Vec<&str> {

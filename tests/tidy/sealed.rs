@@ -1,5 +1,5 @@
-//! Tests run in a network without a way out, which `tests/sealed.sh` makes. These tests only read
-//! the kernel's tables, and send nothing.
+//! Tests run in a network without outbound access, which `tests/sealed.sh` creates. These tests
+//! only read the kernel's tables, and send nothing.
 
 use crate::root;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use std::process::Command;
 fn a_test_has_no_route_but_to_loopback() {
     for family in ["-4", "-6"] {
         for route in ip(&[family, "route", "show", "table", "all"]) {
-            assert!(route["dev"] == "lo" && route["table"] == "local", "a way out: {route}");
+            assert!(route["dev"] == "lo" && route["table"] == "local", "outbound: {route}");
         }
     }
     let links = ip(&["link", "show", "up"]);

@@ -140,7 +140,7 @@ impl Authority {
         Ok(RootCa { certificate_der, key_der })
     }
 
-    /// Loads the authority that the store keeps.
+    /// Loads the CA that the store keeps.
     ///
     /// # Errors
     /// [`CaError::ReadRoot`].

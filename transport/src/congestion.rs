@@ -1,12 +1,12 @@
 //! Congestion control for links that also carry heartbeats: Cubic, between a ceiling and a floor.
 //!
 //! Cubic sends more until a packet is lost, so it fills the queue in front of a narrow link. That
-//! queue may hold many seconds, and every heartbeat would wait in it. The ceiling sinks when
-//! packets come back late, which keeps the queue short.
+//! queue may hold many seconds, and every heartbeat would wait in it. The ceiling is lowered when
+//! the round-trip time rises, which keeps the queue short.
 //!
-//! Cubic also takes every lost packet for a full link. With round trips of 300 ms and 1 % loss, it
-//! sends some 40 kB a second, however wide the link is. The floor keeps a lowest rate there. With
-//! short round trips, Cubic's own smallest window is enough for that rate.
+//! Cubic also treats every lost packet as congestion. With round trips of 300 ms and 1 % loss, it
+//! sends some 40 kB a second, however wide the link is. The floor maintains a minimum rate there.
+//! With short round trips, Cubic's own smallest window is enough for that rate.
 
 use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 /// A connection that has not filled its window for this long no longer knows how wide its link is.
 const WIDTH_KNOWN_FOR: Duration = Duration::from_secs(1);
 
-/// A packet that has queued for this many times the allowed time makes room for no other, so the
-/// queue drains within one round trip.
+/// A packet that has queued for this many times the allowed time frees no capacity for another
+/// packet, so the queue drains within one round trip.
 const OVERFULL_FACTOR: u32 = 3;
 
 /// The bounds of a connection's congestion window.
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_packet_from_an_overfull_queue_makes_room_for_no_other() {
+    fn a_packet_from_an_overfull_queue_makes_space_for_no_other() {
         let (mut bounded, start) = controller(0, 0);
         let before = bounded.window();
         bounded.move_ceiling(start + Duration::from_secs(1), start, 1_200, true);

@@ -91,8 +91,8 @@ const PACKETS_PER_ACK: u32 = 10;
 /// Longest wait for an answer that carries an acknowledgement, as in TCP.
 const ACK_DELAY_MAX: Duration = Duration::from_millis(20);
 
-/// Room for packets that wait until the endpoint's thread has its turn. The system's own 208 KiB
-/// hold some ten of the largest packets, fewer than one full message to a follower of Raft.
+/// Buffer space for packets that wait until the endpoint's thread runs. The system's default 208
+/// KiB hold some ten of the largest packets, fewer than one full message to a follower of Raft.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
 /// Dials that may wait for their handshake. In a longer queue they would wait until their callers
@@ -132,7 +132,7 @@ pub struct EndpointOptions {
     /// in bytes.
     pub packet_bytes_max: u16,
     /// Maximum bytes in flight on one stream. Where heartbeats share the connection, its window
-    /// must be several times this, or a long message would leave no room for them.
+    /// must be several times this, or a long message would leave no capacity for them.
     pub stream_window_bytes: u32,
     pub window: WindowBounds,
     /// The limits for a manager's connection. Their window also applies to the answers to this
@@ -313,8 +313,8 @@ impl Endpoint {
     /// window together, so logs that nobody reads hold up no other answer.
     pub fn for_questions(&self) -> Self {
         let mut options = self.0.options.clone();
-        // A quarter of the connection's window stays free, because QUIC announces new room only in
-        // large steps.
+        // A quarter of the connection's window stays free, because QUIC grants new flow control
+        // credit only in large steps.
         let shared_bytes = options.manager.window_bytes / 4 * 3;
         options.stream_window_bytes = shared_bytes / EndpointOptions::bulk().manager.streams_max;
         Self(Opaque::new(Inner {

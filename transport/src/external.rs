@@ -1,4 +1,4 @@
-//! Has certificates signed by a service outside the cluster, in CFSSL's protocol over mutual TLS.
+//! Gets certificates signed by an external CA, using CFSSL's protocol over mutual TLS.
 //!
 //! The service's answer is checked: it must be the certificate that was asked for, and one that
 //! nodes accept.
@@ -14,7 +14,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
 use shoal_model::cluster::ExternalCa;
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,14 +84,14 @@ impl<'a> Url<'a> {
     }
 }
 
-/// A request for one certificate from an external authority.
+/// A request for one certificate from an external CA.
 #[derive(Debug, Clone, Copy)]
 pub struct Order<'a> {
     pub subject: &'a Subject,
     pub request: &'a SigningRequest,
     /// The root that must sign it. The service's own certificate must lead to it too.
     pub root_der: &'a [u8],
-    /// The identity that is presented to the authority.
+    /// The identity that is presented to the CA.
     pub caller: Option<&'a Identity>,
     pub now: Timestamp,
 }
@@ -101,7 +101,7 @@ pub struct Order<'a> {
 /// # Errors
 /// See [`ExternalError`].
 pub async fn sign(service: &ExternalCa, order: Order<'_>) -> Result<Vec<u8>, ExternalError> {
-    // A signing service copies the contents of a request, and any holder of a token can write a
+    // A signing service copies the contents of a request, and anyone with a token can write a
     // request.
     let request_der = order.request.bare_der().ok_or(ExternalError::Request)?;
     let Subject { node_id, role, cluster_id } = order.subject;

@@ -1,14 +1,14 @@
-//! Keeps a node's feed open with whichever manager leads.
+//! Keeps a node's feed to the current leader open.
 //!
-//! A feed is a call that lasts: the leader sends what the node must know, and the node sends its
-//! reports back.
+//! A feed is a long-lived streaming call: the leader sends what the node must know, and the node
+//! sends its reports back.
 
 use crate::rpc::{Connector, Expect};
 use crate::stream::RpcStream;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use shoal_backoff::Backoff;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::Method;
 use std::convert::Infallible;
 use std::net::SocketAddr;

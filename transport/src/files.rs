@@ -1,7 +1,7 @@
 //! The identity on disk: `<data-root>/certs/node.key` and `node.crt`, both PEM.
 //!
 //! `node.crt` holds the node's certificate followed by the roots, so that one rename changes all.
-//! Every file is written under a temporary name, synced, renamed, and its folder synced.
+//! Every file is written under a temporary name, synced, renamed, and its directory synced.
 
 use crate::identity::{Identity, IdentityError, NodeKey};
 use base64::Engine as _;
@@ -57,28 +57,28 @@ pub enum FilesError {
     },
 }
 
-/// The folder of a node's key and certificate.
+/// The directory of a node's key and certificate.
 #[derive(Debug, Clone)]
 pub struct IdentityFiles {
-    folder: PathBuf,
+    directory: PathBuf,
     /// The key, while it must not be on disk in the clear.
     held: Arc<Mutex<Option<NodeKey>>>,
 }
 
 impl IdentityFiles {
-    /// Names the folder (`<data-root>/certs`); nothing is read yet.
-    pub fn new(folder: impl Into<PathBuf>) -> Self {
-        Self { folder: folder.into(), held: Arc::default() }
+    /// Names the directory (`<data-root>/certs`); nothing is read yet.
+    pub fn new(directory: impl Into<PathBuf>) -> Self {
+        Self { directory: directory.into(), held: Arc::default() }
     }
 
     /// Whether there is a certificate, but its key is neither on disk nor held.
     pub fn lacks_key(&self) -> bool {
-        self.folder.join(CERTIFICATE_FILE).exists() && matches!(self.load_key(), Ok(None))
+        self.directory.join(CERTIFICATE_FILE).exists() && matches!(self.load_key(), Ok(None))
     }
 
     /// The error for a member whose certificate is gone.
     pub fn missing_certificate(&self) -> FilesError {
-        FilesError::Damaged { path: self.folder.join(CERTIFICATE_FILE), expected: CHAIN }
+        FilesError::Damaged { path: self.directory.join(CERTIFICATE_FILE), expected: CHAIN }
     }
 
     /// Keeps `key` in memory only. The caller has stored it in another way.
@@ -116,7 +116,7 @@ impl IdentityFiles {
         if let Some(key) = self.load_key()? {
             return Ok(key);
         }
-        let path = self.folder.join(KEY_FILE);
+        let path = self.directory.join(KEY_FILE);
         let key =
             NodeKey::generate().map_err(|err| FilesError::Unusable { path: path.clone(), err })?;
         self.write(KEY_FILE, &pem("PRIVATE KEY", key.pkcs8_der()))?;
@@ -132,7 +132,7 @@ impl IdentityFiles {
         if held.is_some() {
             return Ok(held.clone());
         }
-        let path = self.folder.join(KEY_FILE);
+        let path = self.directory.join(KEY_FILE);
         read(&path, KEY, |bytes| {
             let der = PrivatePkcs8KeyDer::from_pem_slice(bytes)
                 .map_err(|_| FilesError::Damaged { path: path.clone(), expected: KEY })?;
@@ -146,13 +146,13 @@ impl IdentityFiles {
     /// # Errors
     /// See [`FilesError`].
     pub fn load(&self) -> Result<Option<Identity>, FilesError> {
-        let path = self.folder.join(CERTIFICATE_FILE);
+        let path = self.directory.join(CERTIFICATE_FILE);
         read(&path, CHAIN, |bytes| self.identity_of(&path, bytes))
     }
 
     fn identity_of(&self, path: &Path, bytes: &[u8]) -> Result<Identity, FilesError> {
         let key = self.load_key()?.ok_or_else(|| FilesError::Damaged {
-            path: self.folder.join(KEY_FILE),
+            path: self.directory.join(KEY_FILE),
             expected: KEY,
         })?;
         let damaged = || FilesError::Damaged { path: path.to_owned(), expected: CHAIN };
@@ -203,7 +203,7 @@ impl IdentityFiles {
     }
 
     fn delete(&self, name: &str) -> Result<(), FilesError> {
-        let path = self.folder.join(name);
+        let path = self.directory.join(name);
         match fs::remove_file(&path) {
             Err(err) if err.kind() != io::ErrorKind::NotFound => {
                 Err(FilesError::Write { path, err })
@@ -213,8 +213,8 @@ impl IdentityFiles {
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), FilesError> {
-        let path = self.folder.join(name);
-        write_atomically(&self.folder, &path, text.as_bytes())
+        let path = self.directory.join(name);
+        write_atomically(&self.directory, &path, text.as_bytes())
             .map_err(|err| FilesError::Write { path, err })
     }
 }
@@ -234,8 +234,8 @@ fn read<T>(
     }
 }
 
-fn write_atomically(folder: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+fn write_atomically(directory: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     state::write(path, bytes, 0o600, Durability::Synced)
 }
 

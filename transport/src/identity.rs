@@ -8,8 +8,8 @@ use der::{Decode, Encode};
 use ring::hmac;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use shoal_model::cluster::Trust;
+use shoal_model::cluster::node::KeyDigest;
 use shoal_model::control::CertificateResponse;
-use shoal_model::node::KeyDigest;
 use shoal_model::{ClusterId, NodeId, NodeRole, Timestamp};
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -89,7 +89,7 @@ impl NodeKey {
         self.0.public.digest
     }
 
-    /// A PKCS#10 request that proves possession of the key. Its subject is empty: the authority
+    /// A PKCS#10 request that proves possession of the key. Its subject is empty: the CA
     /// fills it in.
     ///
     /// # Errors
@@ -120,7 +120,7 @@ impl NodeKey {
     }
 }
 
-/// The identity of a certificate's holder.
+/// The identity of a certificate's owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerIdentity {
     pub node_id: NodeId,

@@ -1,4 +1,4 @@
-//! Reads a certificate authority that a user brings, and tries it out before any node depends on
+//! Reads a certificate authority that a user supplies, and validates it before any node depends on
 //! it.
 
 use crate::ca::{Authority, SigningRequest, Subject};
@@ -12,20 +12,20 @@ use der::{Any, Decode, Encode, Tag};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use shoal_model::cluster::{Redacted, RootCa};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::{ClusterId, NodeId, NodeRole, Timestamp};
 use std::error::Error;
 use std::time::Duration;
 use x509_cert::Certificate;
 use x509_cert::ext::pkix::BasicConstraints;
 
-/// An authority must have this much of its life left, as in Docker.
+/// A CA must remain valid for at least this long, as in Docker.
 const LIFE_LEFT_MIN: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Maximum bytes of a root certificate. Every node's description holds a copy.
 const CERTIFICATE_BYTES_MAX: usize = 4096;
 
-/// Why an authority can't be used.
+/// Why a CA can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     #[error("expected one PEM certificate of at most {CERTIFICATE_BYTES_MAX} bytes")]
@@ -36,7 +36,7 @@ pub enum ImportError {
     Key,
     #[error("the certificate's key is not ECDSA P-256, ECDSA P-384 or RSA")]
     KeyKind,
-    #[error("the certificate is not that of an authority: it lacks `CA:TRUE`")]
+    #[error("the certificate is not a CA certificate: it lacks `CA:TRUE`")]
     NotAuthority,
     #[error("the certificate must be valid now, and for at least another year")]
     Life,
@@ -56,7 +56,7 @@ pub fn certificate(text: &str) -> Result<Vec<u8>, ImportError> {
     }
 }
 
-/// Reads an authority from PEM texts. Without a key, an external service must sign for it.
+/// Reads a CA from PEM texts. Without a key, an external service must sign for it.
 ///
 /// # Errors
 /// See [`ImportError`].

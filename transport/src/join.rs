@@ -10,8 +10,8 @@ use async_trait::async_trait;
 use quinn::{ConnectionError, TransportErrorCode};
 use rustls::AlertDescription;
 use serde::Serialize;
+use shoal_model::cluster::node::Availability;
 use shoal_model::control::{CertificateResponse, JoinRequest, RenewRequest};
-use shoal_model::node::Availability;
 use shoal_model::rpc::Method;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -84,7 +84,7 @@ pub async fn join(
         secret: token.secret.clone(),
         signing_request_der: key.signing_request()?,
         availability,
-        feature_level_max: shoal_model::level::FEATURE_LEVEL,
+        feature_level_max: shoal_model::cluster::level::FEATURE_LEVEL,
     };
     let manager = (addr, Expect::AnyManager);
     let response =

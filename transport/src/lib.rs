@@ -10,14 +10,14 @@
 //! * [`rpc::Connector`] and [`rpc::RpcHandler`] make and serve calls. [`endpoint::Endpoint`]
 //!   implements them over QUIC. [`stream::RpcStream`] works over any pair of byte streams, so the
 //!   simulation can supply a network of its own.
-//! * [`query`] asks a node a typed question. [`feed`] keeps a node's lasting stream open with
-//!   whichever manager leads.
+//! * [`query`] sends a typed query to a node. [`feed`] keeps a node's long-lived stream to the
+//!   current leader open.
 //! * `caller` checks the rights of a caller, and `limits` bounds the memory and the time that its
 //!   frames may take.
 //! * `identity`, `files`, `token`, `join` and `renewal` cover a node's certificate, from joining to
 //!   renewal.
-//! * `ca` signs certificates, and `external` asks an authority outside the cluster to sign them.
-//!   `import` reads an authority that a user brings, and `root_key` has the kinds of key that a
+//! * `ca` signs certificates, and `external` asks a CA outside the cluster to sign them.
+//!   `import` reads a CA that a user supplies, and `root_key` has the kinds of key that a
 //!   root may have.
 //! * [`tunnel`] is a protocol that runs inside other connections. It is here because both the
 //!   client and the API speak it.

@@ -1,8 +1,8 @@
 //! The texts that people pass around: tokens, the address of an access port, and the link of an
 //! invitation.
 //!
-//! Each carries the *pin*, the SHA-256 of the port's root certificate in hexadecimal. By it a
-//! client recognises the cluster before it shows anything.
+//! Each carries the *pin*, the SHA-256 of the port's root certificate in hexadecimal. A client uses
+//! it to authenticate the cluster before it sends any credential.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The keys of roots. Unlike a node's key, one that a user brings may be ECDSA P-384 or RSA.
+//! The keys of root CAs. Unlike a node's key, one that a user supplies may be ECDSA P-384 or RSA.
 
 use crate::x509::X509Error;
 use der::asn1::BitString;

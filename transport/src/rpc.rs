@@ -1,13 +1,14 @@
-//! The seam "network": open a stream to a node, serve streams of others.
+//! The network abstraction, which the simulation replaces: opens streams to nodes, and serves
+//! incoming streams.
 
 use crate::identity::PeerIdentity;
 use crate::stream::{RpcStream, StreamError};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use serde::{Serialize, de::DeserializeOwned};
-use shoal_model::node::KeyDigest;
+use shoal_model::cluster::node::KeyDigest;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::{Access, Method, RpcError};
-use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, NodeRole};
 use std::io;
 use std::net::SocketAddr;
@@ -150,9 +151,9 @@ pub trait RpcHandler: Send + Sync + 'static {
     /// Serves one call. The access table was checked already.
     async fn handle(&self, peer: Peer, method: Method, stream: RpcStream);
 
-    /// The rights of the holder of a valid certificate, by this node's newest knowledge of its id
-    /// and key. The role in the certificate caps them. This is asked for every frame, also on
-    /// Raft's thread, so it must not block.
+    /// The rights of a peer with a valid certificate, according to this node's newest knowledge of
+    /// its id and key. The role in the certificate caps them. This is asked for every frame, also
+    /// on Raft's thread, so it must not block.
     fn rights(&self, caller: &PeerIdentity) -> Access;
 
     /// False if [`Self::rights`] grants [`Access::Node`] without knowing the key. Such callers

@@ -177,7 +177,8 @@ impl Server {
             let ip = canonical(incoming.remote_address()).ip();
             let handshakes = self.handshakes.count();
             let connections = self.connections.load(Ordering::Relaxed);
-            if !self.handshakes.has_room_for(ip, HANDSHAKES_MAX) || connections >= CONNECTIONS_MAX {
+            if !self.handshakes.has_space_for(ip, HANDSHAKES_MAX) || connections >= CONNECTIONS_MAX
+            {
                 // The packet is dropped without an answer. The caller retransmits it, which serves
                 // as its retry.
                 incoming.ignore();
@@ -301,7 +302,7 @@ impl Server {
             Some(Err(err)) => {
                 debug!(%addr, err = &err as &dyn std::error::Error, "connection ended")
             }
-            None => debug!(%addr, "connection has lost its place"),
+            None => debug!(%addr, "connection was evicted or timed out"),
         }
     }
 
@@ -417,7 +418,7 @@ async fn outlives_its_timeouts(mut slowdown: watch::Receiver<u32>) {
 }
 
 /// Ends when the root of the peer's certificate is retired. A certificate is otherwise checked only
-/// in the handshake, so the holder of a stolen key could keep a connection open through a rotation.
+/// in the handshake, so someone with a stolen key could keep a connection open through a rotation.
 /// Honest peers dial again.
 async fn loses_its_root(
     connection: &Connection,

@@ -7,8 +7,8 @@ use crate::limits::{CallLimits, FRAME_BYTES_MAX, LimitError, travel_time};
 use bytes::{Buf, BytesMut};
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_model::NodeId;
+use shoal_model::cluster::node::KeyDigest;
 use shoal_model::codec::{self, CodecError};
-use shoal_model::node::KeyDigest;
 use shoal_model::rpc::{Method, RpcError};
 use std::io;
 use std::time::Duration;
@@ -25,9 +25,9 @@ pub const HEADER_BYTES: usize = 3;
 const BUFFER_KEPT_BYTES_MAX: usize = 1 << 20;
 
 const LENGTH_BYTES: usize = 4;
-/// Room for a read at first. A stream that waits holds no more than that.
+/// The initial size of the read buffer. A stream that waits holds no more than that.
 const READ_BYTES_MIN: usize = 1 << 10;
-/// Room for a read while a longer frame arrives.
+/// The size of the read buffer while a longer frame arrives.
 const READ_BYTES_MAX: usize = 64 << 10;
 
 /// The half of a byte stream that is read.
@@ -393,9 +393,8 @@ impl RpcReceiver {
         };
         let frame = &self.buffer[..bytes];
         let value = match &mut self.limits {
-            Some(limits) => {
-                limits.decode(|room| codec::decode_within(room, frame).map_err(StreamError::Decode))
-            }
+            Some(limits) => limits
+                .decode(|space| codec::decode_within(space, frame).map_err(StreamError::Decode)),
             None => codec::decode(frame).map_err(StreamError::Decode),
         };
         self.buffer.advance(bytes);

@@ -1,7 +1,7 @@
 //! TLS settings: 1.3 only, ring, no resumption.
 //!
-//! A resumed session would skip the check of the peer's certificate, so tickets are neither given
-//! nor taken.
+//! A resumed session would skip the check of the peer's certificate, so tickets are neither issued
+//! nor accepted.
 //!
 //! A node's certificate that is not valid yet is accepted. The cluster never dates one ahead on
 //! purpose, so it only shows that a clock is wrong. Refusing it would cut nodes off, and their
@@ -21,9 +21,9 @@ use rustls::{
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::sync::Arc;
 
-/// Names the transport in the handshake. It changes with
-/// [the baseline](shoal_model::level::BASELINE), so that a node never reads the messages of one
-/// that is older than that.
+/// Identifies the transport in the TLS handshake. It changes with
+/// [the baseline](shoal_model::cluster::level::BASELINE), so that a node never reads messages from
+/// a node that is older than the baseline.
 const ALPN: &[u8] = b"shoal/8";
 
 /// The name that is sent in the handshake but never checked: a node is named by its certificate.
@@ -158,7 +158,7 @@ fn now_or_once_valid<T>(
         Err(Error::InvalidCertificate(CertificateError::NotValidYetContext {
             not_before, ..
         })) => verify(not_before),
-        verdict => verdict,
+        outcome => outcome,
     }
 }
 

@@ -5,7 +5,7 @@
 //! it gets.
 
 use shoal_model::cluster::Redacted;
-use shoal_model::id::ID_TEXT_LEN;
+use shoal_model::primitives::id::ID_TEXT_LEN;
 use std::fmt;
 use std::str::FromStr;
 use subtle::ConstantTimeEq;

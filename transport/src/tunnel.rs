@@ -1,11 +1,11 @@
 //! Carries a connection between a client and a task's node. The manager in between only passes the
 //! bytes on.
 //!
-//! Both ends speak alike. A frame begins with a number of four bytes, big endian: `END`, `TAKEN`,
-//! or the length of the data that follows. A direction ends only with `END`, so a broken way never
-//! looks like the end of the data. A sender waits when `WINDOW_FRAMES` are not yet `TAKEN`, so a
-//! slow reader holds up nothing but its own tunnel. `END` is `TAKEN` too, and only then has a
-//! direction arrived whole. This format is frozen, like all others between nodes.
+//! The protocol is symmetric. A frame begins with a number of four bytes, big endian: `END`,
+//! `TAKEN`, or the length of the data that follows. A direction ends only with `END`, so a broken
+//! connection never looks like the end of the data. A sender waits when `WINDOW_FRAMES` are not yet
+//! `TAKEN`, so a slow reader holds up nothing but its own tunnel. `END` is `TAKEN` too, and only
+//! then has a direction arrived whole. This format is frozen, like all others between nodes.
 
 use futures_util::future::BoxFuture;
 use std::io;

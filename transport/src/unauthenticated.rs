@@ -1,9 +1,9 @@
-//! Shares a bounded number of places among peers that are not known yet, at the control port and at
-//! the access port.
+//! Shares a bounded number of connection slots among unauthenticated peers, at the control port and
+//! at the access port.
 //!
-//! An address may use any free place, since many machines can sit behind one. Once places run out,
-//! the address that holds the most gives one up. All addresses of an IPv6 /64 count as one, because
-//! one machine can use them all.
+//! An address may use any free slot, since many machines can sit behind one. Once the slots run
+//! out, the address that holds the most gives one up. All addresses of an IPv6 /64 count as one,
+//! because one machine can use them all.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::cmp::Reverse;
@@ -38,7 +38,7 @@ struct Peer {
 pub struct PeerGuard<'a> {
     all: &'a Unauthenticated,
     ticket: u64,
-    /// Cancelled when the peer must make room.
+    /// Cancelled when the peer is evicted to admit another.
     pub evicted: CancellationToken,
 }
 
@@ -59,7 +59,7 @@ impl Unauthenticated {
 
     /// Whether `ip` may have one more of `places`. The second half is kept for addresses that hold
     /// few.
-    pub(crate) fn has_room_for(&self, ip: IpAddr, places: usize) -> bool {
+    pub(crate) fn has_space_for(&self, ip: IpAddr, places: usize) -> bool {
         let (ip, peers) = (origin(ip), &self.lock().peers);
         let held = || peers.values().filter(|peer| peer.ip == ip).count();
         peers.len() < places / 2 || (peers.len() < places && held() < places / 64)
@@ -130,8 +130,8 @@ mod tests {
         let unauthenticated = Unauthenticated::default();
         let ip = |network, host| IpAddr::from([0xfd00, 0, 0, network, 0, 0, 0, host]);
         let _places: Vec<_> = (0..64).map(|host| unauthenticated.enter(ip(1, host))).collect();
-        assert!(!unauthenticated.has_room_for(ip(1, 99), 128));
-        assert!(unauthenticated.has_room_for(ip(2, 1), 128));
+        assert!(!unauthenticated.has_space_for(ip(1, 99), 128));
+        assert!(unauthenticated.has_space_for(ip(2, 1), 128));
     }
 
     #[test]
@@ -165,10 +165,10 @@ mod tests {
     #[test]
     fn one_address_gets_at_most_half_of_the_handshakes() {
         let all = Unauthenticated::default();
-        let enter = || all.has_room_for(ip(1), 128).then(|| all.enter(ip(1)));
+        let enter = || all.has_space_for(ip(1), 128).then(|| all.enter(ip(1)));
         let held: Vec<_> = std::iter::from_fn(enter).collect();
         assert_eq!(held.len(), 64);
-        assert!(all.has_room_for(ip(2), 128));
+        assert!(all.has_space_for(ip(2), 128));
         drop(held);
         assert_eq!(all.count(), 0);
     }

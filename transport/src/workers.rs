@@ -2,7 +2,7 @@
 
 use crate::limits::Budget;
 use parking_lot::{Mutex, MutexGuard};
-use shoal_model::node::KeyDigest;
+use shoal_model::cluster::node::KeyDigest;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +17,7 @@ pub(crate) enum Holder {
 }
 
 impl Holder {
-    /// The most connections that this holder may have. A node has one connection to a port, and a
+    /// The most connections that this owner may have. A node has one connection to a port, and a
     /// few more while older ones finish their calls. An address gets more, because several nodes
     /// may be behind it.
     const fn connections_max(self) -> usize {

@@ -8,7 +8,7 @@ import { Account, Login, NoGrants } from "./parts/login";
 import { isWithheld, sections } from "./sections";
 import { address, href } from "./state/address";
 import { cluster, watchCluster } from "./state/cluster";
-import { state, verdict } from "./state/objects";
+import { state, overallState } from "./state/objects";
 import {
   inCluster,
   isProblem,
@@ -70,7 +70,7 @@ function Frame({ session }: { session: Session }) {
           </div>
           {problems().length > 0 && (
             <a href={href()}>
-              <Badge {...verdict()} />
+              <Badge {...overallState()} />
             </a>
           )}
           <button
@@ -130,7 +130,7 @@ function Navigation({ current }: { current: string }) {
                 <Icon name={link[0]} />
                 {link[1]}
                 {!path && count > 0 && (
-                  <span class={`count ${verdict().tone}`}>{number(count)}</span>
+                  <span class={`count ${overallState().tone}`}>{number(count)}</span>
                 )}
               </a>
             ),
@@ -146,8 +146,8 @@ function Staleness() {
   if (outage.value) {
     return (
       <Note tone="bad">
-        <b>No connection since {clock(outage.value.sinceMs)}.</b> This page shows what was known
-        then, and keeps trying. <Prose text={outage.value.error.message} />
+        <b>No connection since {clock(outage.value.sinceMs)}.</b> This page shows the last known
+        state, and keeps trying to reconnect. <Prose text={outage.value.error.message} />
       </Note>
     );
   }
@@ -168,7 +168,7 @@ function Content({ section, object }: { section: string; object: string }) {
   const found = Object.values(sections())
     .flat()
     .find((it) => it.path === section);
-  if (crash) return <Failure error={new Error(`This page has a fault: ${crash}`)} />;
+  if (crash) return <Failure error={new Error(`This page has a bug: ${crash}`)} />;
   if (!status.value) return !outage.value && <Skeleton />;
   if (found?.watches && !loaded.objects) return !error && <Skeleton />;
   if (object && found?.one) return <found.one name={object} />;

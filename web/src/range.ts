@@ -31,8 +31,8 @@ export function rangeOfRun(runs: V1["Run"][], { Run, StartedAt, EndedAt }: V1["R
   const after = runs.find((it) => it.Run > Run && it.StartedAt)?.StartedAt;
   const widened = (time: string | null, marginMs: number, limit: string | null | undefined) => {
     if (!time) return undefined;
-    const roomMs = limit ? Math.abs(Date.parse(limit) - Date.parse(time)) : Infinity;
-    const shiftMs = Math.sign(marginMs) * Math.min(Math.abs(marginMs), roomMs);
+    const gapMs = limit ? Math.abs(Date.parse(limit) - Date.parse(time)) : Infinity;
+    const shiftMs = Math.sign(marginMs) * Math.min(Math.abs(marginMs), gapMs);
     return new Date(Date.parse(time) + shiftMs).toISOString();
   };
   return {

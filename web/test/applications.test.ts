@@ -71,7 +71,7 @@ await test("an application is amber or red only by a problem, and green only if 
     [{ routes: [] }, "ok Running"],
     [{ problems: problem("not_backed_up", "data", "notice") }, "ok Online"],
     [{ problems: problem("crash_loop", "of another stack") }, "ok Online"],
-    [{ problems: late }, "warn Needs a look"],
+    [{ problems: late }, "warn Needs attention"],
     [{ routes: [route("down")] }, "idle Route: down"],
     [{ routes: [route("down")], problems: late }, "warn Degraded"],
     [{ routes: [route("down")], problems: down }, "bad Down"],
@@ -94,15 +94,15 @@ await test("an application is amber or red only by a problem, and green only if 
 
 await test("the backup of an application is that of its worst volume", () => {
   const backedUp = { Policy: { Backup: {} }, LastBackup: {} };
-  const proved = (BackupAt: string) => ({ ...backedUp, LastRehearsal: { BackupAt } });
+  const verified = (BackupAt: string) => ({ ...backedUp, LastRehearsal: { BackupAt } });
   const bestFirst: [string, object][] = [
     ["turned off", { Declared: { Off: ["backups"] } }],
-    ["proved", proved("2030-01-02T00:00:00Z")],
-    ["proved", proved("2030-01-01T00:00:00Z")],
-    ["never proved", backedUp],
-    ["proof failed", { ...proved("2030-01-03T00:00:00Z"), FailedRehearsal: {} }],
+    ["verified", verified("2030-01-02T00:00:00Z")],
+    ["verified", verified("2030-01-01T00:00:00Z")],
+    ["not verified", backedUp],
+    ["restore test failed", { ...verified("2030-01-03T00:00:00Z"), FailedRehearsal: {} }],
     ["no backup yet", { Policy: { Backup: {} } }],
-    ["backup failed", { ...proved("2030-01-03T00:00:00Z"), FailedBackup: {} }],
+    ["backup failed", { ...verified("2030-01-03T00:00:00Z"), FailedBackup: {} }],
     ["no backup", {}],
   ];
   const volumes = [volume("elsewhere", { Shared: true })];
@@ -110,6 +110,6 @@ await test("the backup of an application is that of its worst volume", () => {
     volumes.push(volume(`data${index}`, fields));
     const services = [service("db", { mounts: volumes.map((it) => it.Name) })];
     const weakest = weakestBackup(group({ services, volumes })[0]!);
-    assert.deepEqual([weakest?.proof, weakest?.volume.Name], [expected, `data${index}`]);
+    assert.deepEqual([weakest?.verification, weakest?.volume.Name], [expected, `data${index}`]);
   }
 });

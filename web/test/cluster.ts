@@ -25,18 +25,18 @@ const updated = (word = "completed") =>
 async function whatIsBroken(ui: Dashboard) {
   await see(ui.card("Conditions"), "svc explain broken");
   await see(ui.page.getByRole("article").filter({ hasText: "Waiting for a node" }), "broken.1");
-  await ui.judge("overview");
+  await ui.checkView("overview");
   await ui
     .card("Conditions")
     .getByRole("listitem")
     .filter({ hasText: "broken" })
     .getByRole("link")
     .click();
-  await see(ui.card("Why it waits"), "node.labels.disk");
-  await ui.judge("service-waiting");
+  await see(ui.card("Why tasks are pending"), "node.labels.disk");
+  await ui.checkView("service-waiting");
   await ui.follow("Settings");
   await see(ui.page, `note=${HOSTILE}`);
-  await ui.judge("service-settings");
+  await ui.checkView("service-settings");
 
   await ui.visit("Nodes", "worker2", "Settings");
   const dialog = await ui.ask("Add label to worker2");
@@ -44,14 +44,14 @@ async function whatIsBroken(ui: Dashboard) {
   await dialog.getByLabel("Value").fill("ssd");
   await ui.confirm("node update --label-add=disk=ssd worker2");
   await ui.visit("Overview");
-  await see(ui.page, "All is well");
+  await see(ui.page, "No problems");
 }
 
 async function logs(ui: Dashboard) {
   // This is the way by keyboard.
   await ui.page.keyboard.press("/");
   await ui.page.getByRole("combobox").fill("p_we");
-  await ui.judge("finder");
+  await ui.checkView("finder");
   await ui.page.keyboard.press("Enter");
   await ui.follow("Logs");
   const log = ui.page.getByRole("group", { name: "Log" });
@@ -59,7 +59,7 @@ async function logs(ui: Dashboard) {
   const newest = () => log.locator("> div").last().innerText();
   const before = await newest();
   await eventually(true, async () => (await newest()) !== before);
-  await ui.judge("logs");
+  await ui.checkView("logs");
   await ui.page.getByLabel("Search the log").fill("LISTENING on :");
   const sources = async () => (await log.locator("b").allInnerTexts()).sort();
   await eventually(["shop_web.1", "shop_web.2", "shop_web.3"], sources);
@@ -69,7 +69,7 @@ async function logs(ui: Dashboard) {
   await ui.follow("Overview");
   await ui.follow("flaky.1");
   await see(ui.card("Exits"), /^3$/);
-  await ui.judge("task");
+  await ui.checkView("task");
 }
 
 async function changeAService(ui: Dashboard) {
@@ -77,7 +77,7 @@ async function changeAService(ui: Dashboard) {
   const dialog = await ui.ask("Scale shop_web");
   await dialog.getByLabel("Replicas").fill("4");
   await see(dialog, "starts on");
-  await ui.judge("scale");
+  await ui.checkView("scale");
   await ui.confirm("svc scale shop_web=4");
   await see(ui.page, "4 of 4 replicas");
   assert.equal(await replicas("shop_web"), "4/4");
@@ -94,14 +94,14 @@ async function changeAService(ui: Dashboard) {
 
 async function rollOutAndBack(ui: Dashboard) {
   await see(ui.card("Canary").getByRole("row", { name: "canary" }), "25%");
-  await ui.judge("service-canary");
+  await ui.checkView("service-canary");
   await ui.act("Promote the update of shop_web", "svc rollout promote shop_web");
   await updated();
   await eventually(4, () => ui.card("Tasks").getByText("busybox:2").count());
   await ui.follow("Versions");
   await see(ui.card("Version 3"), "+ Image: busybox:2");
   await see(ui.card("Version 3"), `root@${home}`);
-  await ui.judge("service-versions");
+  await ui.checkView("service-versions");
   await ui.act("Roll back to version 2", "svc rollback --to=2 shop_web");
   assert.doesNotMatch((await image()) ?? "", /:2/);
 }
@@ -114,9 +114,9 @@ async function shell(ui: Dashboard) {
   await see(ui.page.locator(".xterm"), "/ #");
   await ui.page.keyboard.type("echo $((6 * 7))nd\n");
   await see(ui.page.locator(".xterm"), "42nd");
-  await ui.judge("terminal");
+  await ui.checkView("terminal");
   await ui.page.keyboard.type("exit 5\n");
-  await see(ui.page, "The shell has ended with 5");
+  await see(ui.page, "The shell exited with code 5");
 }
 
 async function usage(ui: Dashboard) {
@@ -124,19 +124,19 @@ async function usage(ui: Dashboard) {
   const chart = (name: string) => ui.card("Usage").getByRole("figure").filter({ hasText: name });
   await see(chart("Memory"), /shop_web [1-9][\d.]* [KM]iB/);
   await see(chart("CPU"), /shop_web [\d.]+%/);
-  await ui.judge("stack");
+  await ui.checkView("stack");
 }
 
 async function drain(ui: Dashboard) {
   const availability = (node: string) => inspect("node", node, ".Spec.Availability");
   await ui.visit("Overview", "worker2");
   await see(ui.card("Tasks"), "shop_db.1");
-  await ui.judge("node");
+  await ui.checkView("node");
   // A node with a database's data is not drained by one click.
   const dialog = await ui.ask("Drain worker2");
   await dialog.getByRole("button", { name: "Drain" }).click();
   await see(dialog.getByRole("alert"), "shop_data");
-  await ui.judge("drain");
+  await ui.checkView("drain");
   await ui.page.keyboard.press("Escape");
   assert.equal(await availability("worker2"), "active");
   await ui.follow("Mesh");
@@ -161,11 +161,11 @@ async function editAStack(ui: Dashboard) {
   await see(dialog.getByRole("alert"), "compose.yaml");
   await ui.page.keyboard.press("Escape");
   await editor.fill(text.replace("replicas: 5", "replicas: 7"));
-  await ui.judge("stack-file");
+  await ui.checkView("stack-file");
   await ui.ask("Review and deploy");
   await see(dialog.locator(".added"), "replicas: 7");
   await see(dialog, "shop_queue.7");
-  await ui.judge("stack-plan");
+  await ui.checkView("stack-plan");
   assert.equal(await replicas("shop_queue"), "5/5");
   await ui.confirm("stack deploy -c compose.yaml shop");
   await eventually("7/7", () => replicas("shop_queue"));
@@ -179,8 +179,8 @@ async function editAStack(ui: Dashboard) {
 async function disk(ui: Dashboard) {
   await shoal("worker1", "create", "--name=leftover", "busybox", "true");
   await ui.visit("Nodes", "worker1", "Disk");
-  await see(ui.card("The largest"), "busybox");
-  await ui.judge("disk");
+  await see(ui.card("Largest items"), "busybox");
+  await ui.checkView("disk");
   await (await ui.ask("Prune worker1")).getByLabel("stopped containers").check();
   await ui.confirm("node prune --containers worker1");
   assert.equal(await shoal("worker1", "ps", "-aq", "--filter=name=leftover"), "");
@@ -191,22 +191,22 @@ async function whoAndWhat(ui: Dashboard) {
   await ui.act("Back up shop_data", "volume backup shop_data@worker2");
   await ui.visit("Events");
   await see(ui.event("Service shop_web was scaled from 3 to 4"), `root@${home}`);
-  await ui.judge("events");
+  await ui.checkView("events");
   await ui.visit("Routes");
   await see(ui.card("Certificates").getByRole("row", { name: "shop.localhost" }), "Valid");
-  await ui.judge("routes");
+  await ui.checkView("routes");
   await ui.visit("Jobs");
   await ui.act("Run shop_report now", "svc run-now shop_report");
   await see(ui.row("shop_report"), "Completed");
-  await ui.judge("jobs");
+  await ui.checkView("jobs");
   await ui.visit("Secrets");
   await see(ui.row("backup"), "secret");
   assert.doesNotMatch(await ui.page.content(), /never-on-the-page/);
   await ui.visit("Services");
-  await ui.judge("services");
+  await ui.checkView("services");
   await ui.visit("Volumes");
   await ui.row("shop_data").locator("time").waitFor();
-  await ui.judge("volumes");
+  await ui.checkView("volumes");
 }
 
 async function deaths(ui: Dashboard) {
@@ -219,7 +219,7 @@ async function deaths(ui: Dashboard) {
   await node("worker1").getByRole("link", { name: "Lost" }).first().waitFor();
   await see(ui.card("Conditions"), "Node down");
   await eventually(5, running);
-  await ui.judge("overview-failover");
+  await ui.checkView("overview-failover");
 
   const dead = await leader(home);
   await kill(dead);
@@ -231,7 +231,7 @@ async function deaths(ui: Dashboard) {
     return leaders.length === 1 && !leaders[0]?.includes(dead);
   };
   await eventually(true, isLed);
-  await see(ui.card("Usage"), "no answer from");
+  await see(ui.card("Usage"), "no response from");
   await ui.follow("worker2");
   await ui.follow("Settings");
   await ui.act("Remove the label disk", "node update --label-rm=disk worker2");
@@ -242,7 +242,7 @@ async function deaths(ui: Dashboard) {
   await see(ui.card("Conditions"), "Quorum lost");
   await see(ui.page, "This page may be out of date");
   await see(node("worker2"), "shop_db.1");
-  await ui.judge("overview-no-quorum");
+  await ui.checkView("overview-no-quorum");
 }
 
 await test(async () => {

@@ -10,7 +10,7 @@ const state = () => shoal(HOST, "inspect", "--format={{.State.Status}}", "app");
 async function container(ui: Dashboard) {
   await see(ui.row("app"), "Running");
   assert.doesNotMatch(ui.page.url(), /code/);
-  await ui.judge("engine");
+  await ui.checkView("engine");
   await ui.follow("app");
   await ui.follow("Logs");
   await see(ui.page.locator(".stdout"), HOSTILE);
@@ -18,7 +18,7 @@ async function container(ui: Dashboard) {
   await ui.follow("Settings");
   await see(ui.page, `note=${HOSTILE}`);
   assert.equal(await ui.page.getByText("hidden-at-first").isVisible(), false);
-  await ui.judge("container-settings");
+  await ui.checkView("container-settings");
   await ui.follow("Terminal");
   await see(ui.page.locator(".xterm"), "/ #");
 }
@@ -40,13 +40,13 @@ async function reader() {
   ui.stopServer();
   await see(ui.page, "No connection since");
   await see(ui.page, "complaint");
-  await ui.judge("offline");
+  await ui.checkView("offline");
 }
 
 async function usedLink(ui: Dashboard) {
-  const stranger = await newPage();
-  await stranger.goto(ui.link);
-  await see(stranger, "This page needs a new link");
+  const other = await newPage();
+  await other.goto(ui.link);
+  await see(other, "This page needs a new link");
   await ui.page.reload();
   await see(ui.page, "Live");
 }
@@ -65,9 +65,9 @@ async function removal(ui: Dashboard) {
   await see(ui.page, "No volumes");
   await ui.visit("Images");
   await see(ui.row("busybox"), "MiB");
-  await ui.judge("images");
+  await ui.checkView("images");
   await ui.visit("Disk");
-  await see(ui.card("Space"), "are free");
+  await see(ui.card("Disk space"), "is free");
   await ui.visit("Events");
   await see(ui.event(/Container app.* was removed/), "root@");
 }
@@ -76,7 +76,7 @@ async function firstStack(ui: Dashboard) {
   await shoal(HOST, "init");
   await ui.visit("Stacks");
   await see(ui.page, "No stacks yet");
-  await ui.judge("stacks-empty");
+  await ui.checkView("stacks-empty");
   await ui.follow("New stack");
   await ui.page.getByLabel("Name").fill("first");
   const file = "services: {app: {image: busybox, command: sleep 9999, stop_signal: KILL}}";

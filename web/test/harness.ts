@@ -1,4 +1,4 @@
-// Opens the page of a real `shoal ui` in Chromium, and judges each view of it.
+// Opens the page of a real `shoal ui` in Chromium, and checks each view of it.
 //
 // Standard input and output belong to the test in tests/it that owns the hosts.
 
@@ -17,7 +17,7 @@ const DEADLINE_MS = 45_000;
 const WIDE = { width: 1360, height: 860 };
 const NARROW = { width: 390, height: 800 };
 
-/** A folder for screenshots of each view: wide and narrow, light and dark. */
+/** A directory for screenshots of each view: wide and narrow, light and dark. */
 const SCREENSHOTS = process.env.SHOAL_SCREENSHOTS;
 /** Serves the page from web/dist, to try a change without building `shoal` again. */
 const FRESH_PAGE = process.env.SHOAL_FRESH_PAGE;
@@ -167,7 +167,7 @@ export class Dashboard {
   }
 
   /** The view has loaded, fits a phone, and axe finds nothing serious. The themes take turns. */
-  async judge(view: string) {
+  async checkView(view: string) {
     const { page } = this;
     await eventually(0, () => page.locator(".skeleton").count());
     await page.emulateMedia({ colorScheme: this.views++ % 2 ? "dark" : "light" });

@@ -1,4 +1,4 @@
-// The folders of `src` are layers, and no file imports itself by way of others.
+// The directories of `src` are layers, and no file imports itself by way of others.
 
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
@@ -22,7 +22,7 @@ const imports = new Map(
   }),
 );
 
-await test("a folder imports only from those below it", () => {
+await test("a directory imports only from those below it", () => {
   const layer = (module: string) => LAYERS.indexOf(dirname(module));
   const upwards = [...imports]
     .filter(([from]) => layer(from) >= 0)

@@ -74,7 +74,7 @@ test("a download stops when it is full, and says what it lacks", async () => {
   let isStopped = false;
   const source: LogSource = (_, reader) => {
     queueMicrotask(() => {
-      reader.silent("worker2");
+      reader.unreachable("worker2");
       for (let second = 0; second < 100; second++) {
         reader.line({ time: at(second), source: "web.1", text: "\x1b[31mhi\n", kind: "stdout" });
       }
@@ -83,6 +83,6 @@ test("a download stops when it is full, and says what it lacks", async () => {
   };
   const { lines, gaps } = await readFile(source, { search: "" }, 80);
   assert.deepEqual(lines.slice(0, -2), [`${at(0)} web.1 | hi\n`, `${at(1)} web.1 | hi\n`]);
-  assert.match(lines.slice(-2).join(""), /^# .*worker2.*\n# The file is full/);
+  assert.match(lines.slice(-2).join(""), /^# .*worker2.*\n# The file reached its size limit/);
   assert.deepEqual([gaps.length, isStopped], [2, true]);
 });

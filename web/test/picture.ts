@@ -14,7 +14,7 @@ import { Dashboard, eventually, see, shoal, test } from "./harness";
 const HOST = "manager1";
 const DOMAIN = "shop.localhost";
 /**
- * How long visitors come before the picture is taken, so that the charts have something to show.
+ * How long clients come before the picture is taken, so that the charts have something to show.
  */
 const VISIT_SECONDS = Number(process.env.VISIT_SECONDS ?? 180);
 
@@ -49,7 +49,7 @@ async function deployShop() {
 }
 
 /** Between 2 and 10 requests a second, in slow waves. */
-async function sendVisitors() {
+async function sendRequests() {
   for (let second = 0; second < VISIT_SECONDS; second++) {
     const count = Math.round(6 + 3 * Math.sin(second / 170) + Math.sin(second / 40));
     const [statuses] = await Promise.all([visit(DOMAIN, "/", count), pause(1000)]);
@@ -63,10 +63,10 @@ await test(async () => {
     await deployShop();
     await eventually([200], () => visit(DOMAIN));
     await shoal(HOST, "svc", "run-now", "shop_report");
-    // The cluster makes and proves the first backup by itself.
+    // The cluster creates and verifies the first backup automatically.
     const { page } = await Dashboard.open(HOST);
-    await see(page, /Proved/);
-    await sendVisitors();
+    await see(page, /Verified/);
+    await sendRequests();
     // This fails if anything is wrong with the cluster.
     await shoal(HOST, "status");
     await eventually(0, () => page.locator(".skeleton").count());

@@ -21,14 +21,14 @@ const loginScreen = (ui: Dashboard) => see(ui.page, "shoal ui --link");
 
 async function viewer(ui: Dashboard) {
   await loginScreen(ui);
-  await ui.judge("login");
+  await ui.checkView("login");
   const address = await link("vera");
   await ui.page.goto(address);
   await see(account(ui), "viewer of shop");
   assert.doesNotMatch(ui.page.url(), /code=/);
   assert.deepEqual(await ui.page.context().cookies(), []);
 
-  await ui.judge("viewer");
+  await ui.checkView("viewer");
   assert.equal(await ui.page.locator(".load").count(), 0, "the meters of nodes would be empty");
   const all = { Stacks: "shop", Services: "shop_web", Nodes: "manager1" };
   assert.deepEqual([...(await tour(ui, all, /hunter2/))], []);
@@ -64,7 +64,7 @@ async function tour(ui: Dashboard, objects: Record<string, string>, hidden?: Reg
     await page.evaluate("new Promise((drawn) => requestAnimationFrame(() => setTimeout(drawn)))");
     await eventually(0, () => page.locator(".skeleton").count());
     const text = await page.innerText("main");
-    assert.doesNotMatch(text, /bank|has a fault|needs the role/, page.url());
+    assert.doesNotMatch(text, /bank|has a bug|needs the role/, page.url());
     if (hidden) assert.doesNotMatch(text, hidden, page.url());
     for (const offer of await page.locator(OFFERS).allInnerTexts()) offers.add(offer.trim());
   };

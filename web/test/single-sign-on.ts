@@ -30,7 +30,9 @@ async function confirm(page: Page) {
 
 async function dashboard(page: Page) {
   const user = page.getByRole("region", { name: "Account" });
-  const refusal = page.getByText(/fits|begin again|not begun/i).first();
+  const refusal = page
+    .getByText(/fits|begin again|start the login again|not begun|not started in this tab/i)
+    .first();
   const finishing = page.waitForRequest(/login\/browser\/finish$/);
   await page.getByRole("button", { name: "Log in with company" }).click();
   await fillIn(page, user.or(refusal));

@@ -6,19 +6,19 @@ import { arrange, linesBetween } from "../src/state/stack-graph";
 
 const graph = (all: Record<string, string[]>) => new Map(Object.entries(all));
 
-test("a service is below all that depend on it, and lines that overlap have their own lanes", () => {
+test("a service is below all that depend on it, and lines that overlap have their own tracks", () => {
   const all = graph({ web: ["db", "migrate"], db: [], migrate: ["db"], report: ["db", "gone"] });
   const rows = arrange(all);
   assert.deepEqual(rows, ["web", "migrate", "report", "db"]);
   assert.deepEqual(linesBetween(rows, all), [
-    { from: [0], to: 1, lane: 0 },
-    { from: [0, 1, 2], to: 3, lane: 1 },
+    { from: [0], to: 1, track: 0 },
+    { from: [0, 1, 2], to: 3, track: 1 },
   ]);
 });
 
-test("a chain needs one lane, and a circle loses no service", () => {
+test("a chain needs one track, and a circle loses no service", () => {
   const chain = graph({ a: ["b"], b: ["c"], c: [] });
-  const lanes = linesBetween(arrange(chain), chain).map((it) => it.lane);
-  assert.deepEqual(lanes, [0, 0]);
+  const tracks = linesBetween(arrange(chain), chain).map((it) => it.track);
+  assert.deepEqual(tracks, [0, 0]);
   assert.deepEqual(arrange(graph({ a: ["b"], b: ["a"] })), ["a", "b"]);
 });

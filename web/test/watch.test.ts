@@ -161,7 +161,7 @@ test("an error of the cluster is shown, and the position is forgotten", () => {
   assert.equal(socket("objects").query.get("since"), null);
 });
 
-test("a connection that falls silent is replaced", () => {
+test("a connection that stops responding is replaced", () => {
   const first = socket("objects");
   pass(SILENCE_MS_MAX - 1);
   first.receive(reset);
@@ -171,7 +171,7 @@ test("a connection that falls silent is replaced", () => {
   assert.ok(first.isClosed);
   pass(RETRY_MS);
   assert.notEqual(socket("objects"), first);
-  assert.match(cluster.value.error?.message ?? "", /stopped answering/);
+  assert.match(cluster.value.error?.message ?? "", /stopped responding/);
 });
 
 test("lines may be cut at any byte, also inside a character", () => {

@@ -15,7 +15,7 @@ const IMAGE: &str = "rust:1-bookworm";
 /// How much a build optimises. These are profiles of `Cargo.toml`.
 #[derive(Clone, Copy)]
 pub(crate) enum Profile {
-    /// Optimises each crate by itself, which keeps all cores busy and needs little memory.
+    /// Optimises each crate separately, which keeps all cores busy and needs little memory.
     Release,
     /// Optimises the program as a whole, for packages.
     Dist,
@@ -30,7 +30,7 @@ impl Profile {
     }
 }
 
-/// Debian's name of the target's processor.
+/// Debian's name of the target's architecture.
 pub(crate) fn architecture(target: Target) -> &'static str {
     match target {
         Target::LinuxAmd64 | Target::MacAmd64 => "amd64",
@@ -71,7 +71,7 @@ pub(crate) fn target_of(binary: &Path) -> Result<Target> {
         [0x7f, b'E', b'L', b'F', .., 183, 0] => Target::LinuxArm64,
         [0xcf, 0xfa, 0xed, 0xfe, 7, 0, 0, 1, ..] => Target::MacAmd64,
         [0xcf, 0xfa, 0xed, 0xfe, 12, 0, 0, 1, ..] => Target::MacArm64,
-        _ => bail!("`{}` is no program for Linux or macOS on x86-64 or ARM", binary.display()),
+        _ => bail!("`{}` is not a program for Linux or macOS on x86-64 or ARM", binary.display()),
     })
 }
 
@@ -107,8 +107,8 @@ pub(crate) fn needs_container(target: Target) -> bool {
     cfg!(target_os = "macos") && !target.is_mac()
 }
 
-/// The container has the Mac's own processor, and compiles for the other one without emulation. Two
-/// volumes keep the crates and the compiler's results for the next time.
+/// The container has the Mac's own architecture, and compiles for the other one without emulation.
+/// Two volumes keep the crates and the compiler's results for the next time.
 fn build_in_container(target: Target, profile: Profile, dir: &Path, name: &str) -> Result<()> {
     let script = format!(
         "rustup toolchain install; rustup target add {}; cargo xtask build {} {}; cp /build/binaries/{name} /out/",

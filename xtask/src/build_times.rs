@@ -10,7 +10,7 @@ use std::time::Instant;
 /// The files that are edited to measure a rebuild. One line of each is changed: the text of its
 /// first error.
 const EDITED: [&str; 3] =
-    ["model/src/id.rs", "manager/src/manager/recovery.rs", "node/engine/src/error.rs"];
+    ["model/src/primitives/id.rs", "manager/src/manager/recovery.rs", "node/engine/src/error.rs"];
 
 /// Measures `others`, then `HEAD`.
 pub(crate) fn measure(others: &[&str]) -> Result<()> {

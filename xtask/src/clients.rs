@@ -1,4 +1,4 @@
-//! Installs today's clients of the Engine API.
+//! Installs the current clients of the Engine API.
 
 use crate::commands::{root, run};
 use crate::tools;

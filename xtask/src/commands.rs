@@ -49,7 +49,7 @@ pub(crate) fn cargo(args: &[&str]) -> Command {
     command
 }
 
-/// A command that runs in a network without a way out, as all tests and benchmarks do.
+/// A command that runs in a network without outbound access, as all tests and benchmarks do.
 pub(crate) fn sealed(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(root().join("tests/sealed.sh"));
     command.arg(program);

@@ -32,7 +32,7 @@ fn chosen(triples: &[&str]) -> Result<Vec<Target>> {
     let known = Target::ALL.map(Target::triple).join(", ");
     let named = |triple: &&str| {
         let target = Target::ALL.into_iter().find(|target| target.triple() == *triple);
-        target.with_context(|| format!("`{triple}` is no target of Shoal: choose from {known}"))
+        target.with_context(|| format!("`{triple}` is not a supported target: choose from {known}"))
     };
     triples.iter().map(named).collect()
 }

@@ -3,7 +3,7 @@
 
 use crate::binaries::{self, Profile, file_name, native_target, needs_container, target_named};
 use crate::commands::{quick_build, root};
-use crate::machine::is_installed;
+use crate::machine::{is_installed, require_namespaces};
 use crate::toolchain::Target;
 use crate::web;
 use anyhow::{Context, Result, bail};
@@ -79,10 +79,10 @@ fn servers(native: Target, architectures: &[&str]) -> Result<Vec<Target>> {
     Ok(servers)
 }
 
-/// A folder of the user's, so that neither root is needed nor the binary of this machine's daemon
-/// is replaced.
+/// A directory of the user's, so that neither root is needed nor the binary of this machine's
+/// daemon is replaced.
 fn usual_dir() -> Result<PathBuf> {
-    let home = std::env::home_dir().context("you have no home folder: give `--dir DIR`")?;
+    let home = std::env::home_dir().context("you have no home directory: specify `--dir DIR`")?;
     let cargo_home = std::env::var_os("CARGO_HOME").map_or(home.join(".cargo"), PathBuf::from);
     let cargo_dir = cargo_home.join("bin");
     let candidates = [cargo_dir.clone(), home.join(".local/bin"), home.join("bin")];
@@ -114,7 +114,7 @@ fn advise_on_path(dir: &Path) {
         Some(first) => {
             println!("WARNING: your PATH has `{}` first. Remove it, or: {advice}", first.display());
         }
-        None => println!("WARNING: that folder is not in your PATH. Add it: {advice}"),
+        None => println!("WARNING: that directory is not in your PATH. Add it: {advice}"),
     }
 }
 
@@ -123,6 +123,7 @@ pub(crate) fn demo(flags: &[&str]) -> Result<()> {
     if cfg!(not(target_os = "linux")) {
         bail!("the demo needs Linux. `cargo xtask install` builds the client for this computer");
     }
+    require_namespaces()?;
     let has_page = web::build_if_possible();
     let mut demo = Command::new(quick_build()?);
     demo.args(["playground", "demo"]).current_dir(root());

@@ -54,7 +54,7 @@ pub(crate) fn repeat(target: &str, input: &str) -> Result<()> {
 
 struct Fuzzer {
     program: PathBuf,
-    /// Has a folder for each target, with its corpus and its latest finding.
+    /// Has a directory for each target, with its corpus and its latest finding.
     dir: PathBuf,
 }
 
@@ -87,7 +87,7 @@ impl Fuzzer {
         Ok(if chosen.is_empty() { &all } else { chosen }.iter().map(|it| it.to_string()).collect())
     }
 
-    /// The fuzzer can write only to its target's folder and to memory, so an archive that does
+    /// The fuzzer can write only to its target's directory and to memory, so an archive that does
     /// escape harms nothing.
     fn command(&self, target: &str) -> Result<Command> {
         let dir = self.dir.join(target);

@@ -12,7 +12,7 @@ use std::process::Command;
 /// when it is compiled.
 pub(crate) struct Origin {
     key: String,
-    /// The folder of the release's files.
+    /// The directory of the release's files.
     url: String,
 }
 
@@ -83,9 +83,9 @@ impl Origin {
         Ok(())
     }
 
-    /// A block for each system that has archives, with one for each processor in it.
+    /// A block for each system that has archives, with one for each architecture in it.
     fn formula_blocks(&self, archives: &[Archive]) -> String {
-        let processor_block = |Archive { target, file, digest }: &Archive| {
+        let cpu_block = |Archive { target, file, digest }: &Archive| {
             let is_arm = matches!(target, Target::LinuxArm64 | Target::MacArm64);
             let processor = if is_arm { "arm" } else { "intel" };
             let url = &self.url;
@@ -96,7 +96,7 @@ impl Origin {
         let mut blocks = Vec::new();
         for (system, is_mac) in [("macos", true), ("linux", false)] {
             let own = archives.iter().filter(|archive| archive.target.is_mac() == is_mac);
-            let inner: String = own.map(processor_block).collect();
+            let inner: String = own.map(cpu_block).collect();
             if !inner.is_empty() {
                 blocks.push(format!("  on_{system} do\n{inner}  end\n"));
             }

@@ -40,5 +40,17 @@ pub(crate) fn require_root() -> Result<()> {
     if !is_root()? {
         bail!("the tests make namespaces and mounts: run as root, or try `cargo xtask fast`");
     }
+    require_namespaces()
+}
+
+/// Fails for root in a container without privileges, before minutes are spent on a build.
+pub(crate) fn require_namespaces() -> Result<()> {
+    let probe = Command::new("unshare").args(["--net", "--mount", "true"]).output();
+    if is_root()? && probe.is_ok_and(|output| !output.status.success()) {
+        bail!(
+            "root can't create namespaces here, as in a container without privileges. Use a virtual \
+             machine or `docker run --privileged`. `cargo xtask fast` runs the tests that need none"
+        );
+    }
     Ok(())
 }

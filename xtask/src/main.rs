@@ -7,6 +7,7 @@ mod clients;
 mod commands;
 mod cross;
 mod deny;
+mod examples;
 mod from_source;
 mod fuzz;
 mod installers;
@@ -43,13 +44,13 @@ usage: cargo xtask COMMAND
   install [--dir DIR] [amd64] [arm64]
                    build the dashboard and the optimised `shoal`, and put it on the PATH; also the binaries that it
                    sends to servers of these architectures (on a Mac they are built in Docker)
-  test             install what the tests need, build, and run a real test of every capability
-  test WORD…       the same for the tests with a WORD in their name, in whichever lane they are
-                   (`volumes::` names an area, which is a folder of tests/it)
-  long [FILTER…]   the lane `long`, one test at a time: more faults, heavy loads and other people's judges
+  test             install what the tests need, build, and run an end-to-end test of every feature
+  test WORD…       the same for the tests with a WORD in their name, from any test suite
+                   (`volumes::` names an area, which is a directory of tests/it)
+  long [FILTER…]   the `long` test suite, one test at a time: more faults, heavy loads and third-party conformance tests
   clients [FILTER…]
-                   the scenes of tests/it/clients/scenes with today's Docker client, Compose and libraries (needs Go, or
-                   ready programs in the variables that docs/contributing/lanes.md names)
+                   the test scripts in tests/it/clients/scenes with the current Docker client, Compose and libraries (needs Go, or
+                   prebuilt programs in the variables that docs/contributing/test-suites.md lists)
   escape           attack the container boundary (docs/explanations/security.md); also part of `ci`
   model-check      visit every state of updates and failover in a small cluster, for under 30 minutes on two cores
   model-check CONFIGURATION [DISTURBANCE…]
@@ -69,9 +70,9 @@ usage: cargo xtask COMMAND
                    updates, drains and node removals under random faults on five hosts; a round takes about 30 s
   endurance [MINUTES] [RELEASES]
                    releases and requests on three hosts, for two hours by default; fails if memory, descriptors or disks grow
-  upgrade [COMMIT] five hosts under load go on to a made-up next version; with COMMIT, also from it to this checkout
+  upgrade [COMMIT] upgrade five hosts under load to a simulated next version; with COMMIT, also from that commit to this checkout
                    and back
-  stacks SHOAL DIR count the stack and Compose files below DIR that the program SHOAL takes, beside Docker's tools
+  stacks SHOAL DIR count the stack and Compose files below DIR that the program SHOAL accepts, compared with Docker's tools
                    (docs/reference/compatibility.md)
   fast [FILTER…]   the tests that need neither root nor packages
   check            format, lints, documentation, the book, unused dependencies, shell scripts, the dashboard's types, lints
@@ -92,38 +93,38 @@ usage: cargo xtask COMMAND
   fuzz repeat TARGET FILE
                    run a fuzz target on one input
   mutants MINUTES [FLAG…]
-                   plant faults in the rules for holders, fencing and permissions for MINUTES, and fail if the tests miss
-                   one (installs cargo-mutants, which gets the flags)
+                   mutation testing of the rules for primary nodes, fencing and permissions, for MINUTES; fails if the
+                   tests miss a mutant (installs cargo-mutants, and passes the flags to it)
   bench NAME [ARG…] run a benchmark with the `dist` profile: scheduler, raft, runtime, image; with the whole product, as root:
                    cluster [network], failover, floating, busy, run, dockerfile, images, overlay [traffic|rolling|requests|tables],
                    idle [five|growing], growth, access [ROUNDS], agents [AGENTS], release [shoal|swarm] [TIMES],
                    netstate [SERVICES], spread [shoal|swarm] [MB], updates [shoal|swarm] [REPLICAS], stack, lookups [SERVICES],
                    creates [shoal|swarm] [SERVICES],
-                   beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (in turn with another build of shoal)
+                   beside PATH [containers|services|failover|OVERLAY PART]… [PAIRS] (alternating with another build of shoal)
   bench nomad [TIMES]
-                   one node beside Nomad, at rest and starting tasks (installs it; needs dockerd)
+                   one node compared with Nomad, idle and starting tasks (installs it; needs dockerd)
   bench dashboard  the dashboard in Chromium, with 10,000 tasks and with 5,000 lines of log a second
   bench proxy [ROUNDS [SERVE]]
-                   the HTTPS proxy beside Caddy, Traefik and HAProxy (installs them), or beside another build of it
+                   the HTTPS proxy compared with Caddy, Traefik and HAProxy (installs them), or with another build of it
   bench trips [PATH]
-                   round trips, bytes and times of a client over ssh with 100 ms, beside Docker's client and another
+                   round trips, bytes and times of a client over ssh with 100 ms of latency, compared with Docker's client and another
                    build of shoal (needs sshd)
   bench volumes [PERCENT] [PART…]
-                   the table of volumes: pauses, moves and copies, at this share of its sizes (installs rsync)
+                   pauses, moves and copies of volumes, at this percentage of the default sizes (installs rsync)
   bench wordpress [ROUNDS]
-                   requests a second and memory of WordPress, beside Compose with Traefik (installs them)
+                   requests a second and memory of WordPress, compared with Compose with Traefik (installs them)
   bench build [COMMIT…]
                    time the first build and rebuilds of these commits and of HEAD
   bench report     run the benchmarks of docs/reference/measurements.md, and write its table and chart
-  bench redraw     only write them, from the figures in measurements.tsv
-  ci               deny, check, all tests but those of `long`, and short cases with today's buildx, Compose and SDK
+  bench redraw     only write the table and chart, from the figures in measurements.tsv
+  ci               deny, check, all tests but those of `long`, and short cases with the current buildx, Compose and SDK
   guest [CASE…] [-- TEST…]
                    tests on Debian's kernel in a QEMU virtual machine: cgroup v2, and
                    WireGuard in the kernel (downloads the kernel; `--list` shows the cases)
   guest reboot|memory [BINARY]
                    only a case that boots a whole Debian and installs the package
   guest arm|arm-16k|mixed [BINARY]
-                   only a case on an emulated ARM machine; BINARY is a ready `shoal` for ARM
+                   only a case on an emulated ARM machine; BINARY is a prebuilt `shoal` for ARM
 ";
 
 /// Debian packages that tests use as witnesses and peers, each with a program that tells whether it
@@ -214,10 +215,10 @@ const LONG_PACKAGES: &[(&str, &str)] = &[
 /// What installs the libraries of `clients`.
 const CLIENT_PACKAGES: &[(&str, &str)] = &[VIRTUALENV_PACKAGE, ("npm", "npm")];
 const VIRTUALENV_PACKAGE: (&str, &str) = ("virtualenv", "virtualenv");
-/// Docker's client. One scene needs Debian's, even if another one is first in `PATH`.
+/// Docker's client. One test script needs Debian's, even if another one is first in `PATH`.
 const DOCKER_PACKAGE: (&str, &str) = ("docker.io", "/usr/bin/docker");
 
-/// The scenes that `ci` plays with today's clients.
+/// The test scripts that `ci` runs with today's clients.
 const EVERYDAY_SCENES: &str = "scenes::root_everyday_";
 
 /// Crates whose tests need neither root nor packages.
@@ -317,7 +318,7 @@ fn install_packages(further: &[(&str, &str)]) -> Result<()> {
     install(&[PACKAGES, &[DOCKER_PACKAGE], further].concat())
 }
 
-/// Runs `tests`, and installs only what the lanes that they are in need.
+/// Runs `tests`, and installs only what their test suites need.
 fn test(tests: &Tests) -> Result<()> {
     require_root()?;
     install_packages(&[])?;
@@ -356,6 +357,9 @@ fn install_for_long() -> Result<Variables> {
     variables.extend(tools::rabbitmq().map(|path| ("SHOAL_RABBITMQ", path)));
     variables.push(("SHOAL_PORCUPINE", tools::porcupine()?));
     variables.push(("SHOAL_KEYCLOAK", providers::keycloak()?));
+    variables.push(("SHOAL_DJANGO_PACKAGES", examples::django_packages()?));
+    variables.push(("SHOAL_NODEJS", examples::nodejs()?));
+    variables.push(("SHOAL_NEXTJS_PACKAGES", examples::nextjs_packages()?));
     Ok(variables)
 }
 
@@ -403,15 +407,15 @@ fn ci_phases(phases: &mut Phases) -> Result<()> {
     );
     let (suite, (witnesses, clients)) = (suite?, fetched?);
     let tests = |phases: &mut Phases| {
-        // The scenes with today's clients run separately, because all other tests use Debian's
-        // client.
+        // The test scripts with today's clients run separately, because all other tests use
+        // Debian's client.
         let mut scenes = suite.command(&Tests::named(&[EVERYDAY_SCENES]))?;
         scenes.envs(clients).args(["--run-ignored", "only"]);
-        let scenes = phases.time("scenes with today's clients", || run(&mut scenes));
+        let scenes = phases.time("tests with current clients", || run(&mut scenes));
         let others = phases.time("tests", || run(suite.command(&Tests::of_ci())?.envs(witnesses)));
         scenes.and(others)
     };
-    // The tests often wait, and the lints take only the processor time that they leave.
+    // The tests often wait, and the lints take only the CPU time that they leave.
     let mut lints = Command::new("chrt");
     lints.args(["--idle", "0"]).arg(example("", "debug")?.with_file_name("xtask")).arg("check");
     let (tested, checked) =
@@ -482,6 +486,8 @@ fn lasting_test(name: &str, variables: &[&str], numbers: &[&str]) -> Result<()> 
 
 fn fast(filters: &[&str]) -> Result<()> {
     let mut command = suite::nextest("run")?;
+    // These tests use only loopback, so they also run where no network namespace can be created.
+    command.env("SHOAL_UNSEALED", "1");
     for name in FAST {
         command.args(["--package", name]);
     }
@@ -510,6 +516,7 @@ fn check_with_compiler() -> Result<()> {
 fn check_without_compiler() -> Result<()> {
     run(&mut cargo(&["fmt", "--all", "--check"]))?;
     book()?;
+    prose()?;
     workflows()?;
     shell_scripts()?;
     web::check()?;
@@ -517,6 +524,22 @@ fn check_without_compiler() -> Result<()> {
     // `CARGO` is removed, because with it cargo-machete expects the arguments that cargo gives to a
     // subcommand.
     run(machete.env_remove("CARGO").current_dir(root()))
+}
+
+/// Checks the book and the comments of the code with Vale, for words that have a standard term.
+fn prose() -> Result<()> {
+    let program = match tools::from_conda_forge("vale", "3.13.1", "vale") {
+        Some(program) => program,
+        None => tools::go_program("vale", "github.com/errata-ai/vale/v3/cmd/vale@v3.13.1")?,
+    };
+    let mut vale = Command::new(program);
+    vale.args([
+        "--no-global",
+        "--output=line",
+        "--glob=!{target,web/node_modules,**/target}/**",
+        ".",
+    ]);
+    run(vale.current_dir(root()))
 }
 
 /// Checks every shell script with shellcheck: conda-forge's if it can be had, and otherwise

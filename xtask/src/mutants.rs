@@ -12,7 +12,7 @@ const VERSION: &str = "27.1.0";
 const CODES_WITH_RESULTS: [i32; 4] = [0, 2, 3, 124];
 
 /// Tries mutants in a random order, until all are tried or `minutes` are over. Fails if one
-/// survives, or if none was judged.
+/// survives, or if none was tested.
 pub(crate) fn mutants(minutes: &str, flags: &[&str]) -> Result<()> {
     let Ok(minutes @ 1..) = minutes.parse::<u16>() else {
         bail!("`{minutes}` is not a number of minutes: use `cargo xtask mutants MINUTES [FLAG…]`");
@@ -47,6 +47,6 @@ pub(crate) fn mutants(minutes: &str, flags: &[&str]) -> Result<()> {
     let missed = listed("missed.txt")?;
     println!("\nthe tests caught {caught} mutants, and missed {}", missed.lines().count());
     ensure!(missed.is_empty(), "each needs a test, or a reason in .cargo/mutants.toml:\n{missed}");
-    ensure!(caught > 0, "no mutant was judged: give it more minutes, or other flags");
+    ensure!(caught > 0, "no mutant was tested: give it more minutes, or other flags");
     Ok(())
 }

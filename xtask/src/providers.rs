@@ -1,4 +1,4 @@
-//! Installs the providers of OpenID Connect that judge Shoal's logins, below `target`.
+//! Installs the OpenID Connect providers that Shoal's logins are tested against, below `target`.
 
 use crate::commands::{root, run};
 use crate::machine::install;
@@ -11,7 +11,7 @@ const NPM_PACKAGE: &str = "tests/it/security/team/provider";
 const LOCK_FILE: &str = "package-lock.json";
 const KEYCLOAK_VERSION: &str = "26.4.0";
 
-/// The folder whose `node_modules` has oidc-provider, as the lock file pins it. No script of a
+/// The directory whose `node_modules` has oidc-provider, as the lock file pins it. No script of a
 /// package is run.
 pub(crate) fn oidc_provider() -> Result<PathBuf> {
     let source = root().join(NPM_PACKAGE);

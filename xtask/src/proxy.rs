@@ -6,7 +6,7 @@ use crate::tools;
 use anyhow::{Context, Result};
 use std::path::PathBuf;
 
-const JUDGE_PACKAGES: &[(&str, &str)] = &[("testssl.sh", "testssl"), ("chromium", "chromium")];
+const CHECKER_PACKAGES: &[(&str, &str)] = &[("testssl.sh", "testssl"), ("chromium", "chromium")];
 const GO_JUDGES: [(&str, &str); 2] = [
     ("h2spec", "github.com/summerwind/h2spec/cmd/h2spec@v2.2.1+incompatible"),
     ("grpcurl", "github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.3"),
@@ -21,15 +21,15 @@ const BENCH_PACKAGES: &[(&str, &str)] = &[
 /// From conda-forge: Debian has an old Caddy, and no Traefik.
 const RIVALS: [(&str, &str); 2] = [("caddy", "2.11.2"), ("traefik", "3.7.1")];
 
-/// Installs the judges of the proxy's long tests, and returns the paths of those that Debian does
-/// not have.
+/// Installs the third-party tools that the proxy's long tests use, and returns the paths of those
+/// that Debian does not have.
 pub(crate) fn judges() -> Result<Vec<PathBuf>> {
-    install(JUDGE_PACKAGES)?;
+    install(CHECKER_PACKAGES)?;
     GO_JUDGES.iter().map(|(name, package)| tools::go_program(name, package)).collect()
 }
 
-/// The paths of Caddy and Traefik. They judge what the proxy passes on, and Traefik also the routes
-/// of its labels.
+/// The paths of Caddy and Traefik. They are the reference for what the proxy forwards. Traefik is
+/// also the reference for the routes that its labels define.
 pub(crate) fn rivals() -> Result<Vec<PathBuf>> {
     RIVALS.into_iter().map(rival).collect()
 }

@@ -1,7 +1,7 @@
 //! Builds the tests, chooses among them, and gives them to nextest.
 //!
-//! A module `ci` or `long` in a test's path chooses its lane. `.config/nextest.toml` says how many
-//! tests run at a time, and for how long.
+//! A module `ci` or `long` in a test's path selects its test suite. `.config/nextest.toml` says how
+//! many tests run at a time, and for how long.
 
 use crate::commands::{cargo, output, root, run, target_dir, without_package};
 use crate::{tools, web};

@@ -107,7 +107,7 @@ pub(crate) fn print_failures() {
     for element in reported_tests().iter().filter(|element| element.contains("<failure")) {
         println!("\nfailed: {}", attribute(element, "name").unwrap_or_default());
         let errors = element.split_once("<system-err>").unwrap_or_default().1;
-        // A story that fails also prints a table of its tasks.
+        // A test script that fails also prints a table of its tasks.
         let ends = ["\nID   ", "stack backtrace:", "--- log of ", "</system-err>"];
         let end = ends.iter().filter_map(|end| errors.find(end)).min().unwrap_or(errors.len());
         let lines: Vec<_> = errors[..end].trim().lines().collect();

@@ -1,4 +1,4 @@
-//! Compiles for another processor or system than this machine's.
+//! Compiles for a different architecture or operating system.
 //!
 //! Rust's own target is used if it is installed (`rustup target add`). Otherwise conda-forge's Rust
 //! of the same version compiles the standard library too. Debian's cross compiler links for Linux.
@@ -54,7 +54,7 @@ impl Target {
 #[derive(Debug)]
 pub(crate) struct Toolchain {
     target: Target,
-    /// The folder of conda-forge's `cargo` and `rustc`, if the usual ones lack the target.
+    /// The directory of conda-forge's `cargo` and `rustc`, if the usual ones lack the target.
     other_rust: Option<PathBuf>,
     linker: Linker,
 }
@@ -100,7 +100,7 @@ impl Toolchain {
             first_in_path.push(dir.join("cargo"));
             command.env("CARGO", dir.join("cargo")).env("RUSTC", dir.join("rustc"));
             // With rustup's libraries in this path, the compiler would look for the source in
-            // rustup's folder.
+            // rustup's directory.
             command.env_remove("LD_LIBRARY_PATH");
             command.env("RUSTC_BOOTSTRAP", "1").arg("-Zbuild-std=std,panic_abort");
             command.env("CARGO_TARGET_DIR", self.target_dir()?);
@@ -117,12 +117,12 @@ impl Toolchain {
     pub(crate) fn build(&self, package: &str, name: &str, profile: &str) -> Result<PathBuf> {
         let mut build = self.cargo("build")?;
         run(build.args(["--profile", profile, "--package", package, "--bin", name]))?;
-        let folder = if matches!(profile, "dev" | "test") { "debug" } else { profile };
-        Ok(self.target_dir()?.join(self.target.triple()).join(folder).join(name))
+        let directory = if matches!(profile, "dev" | "test") { "debug" } else { profile };
+        Ok(self.target_dir()?.join(self.target.triple()).join(directory).join(name))
     }
 
     /// Cargo's target directory, which is a separate one for conda-forge's Rust. Build scripts
-    /// watch `RUSTC_BOOTSTRAP`, so in one folder that compiler and the usual one would undo each
+    /// watch `RUSTC_BOOTSTRAP`, so in one directory that compiler and the usual one would undo each
     /// other's work.
     fn target_dir(&self) -> Result<PathBuf> {
         let usual = target_dir()?;
@@ -142,7 +142,7 @@ impl Linker {
     }
 
     /// Installs Debian's cross compiler `program` and its C library. `architecture` is Debian's
-    /// name for the target's processor.
+    /// name for the target's architecture.
     fn gcc(program: &'static str, architecture: &str) -> Result<Self> {
         let system = program.trim_end_matches("-gcc");
         let compiler = format!("gcc-{}", system.replace('_', "-"));
@@ -160,7 +160,8 @@ fn has_library(target: Target) -> Result<bool> {
     Ok(Path::new(&output(&mut rustc)?).exists())
 }
 
-/// The folder of the programs of conda-forge's Rust, which has the source of the standard library.
+/// The directory of the programs of conda-forge's Rust, which has the source of the standard
+/// library.
 fn rust_with_source(target: Target) -> Result<PathBuf> {
     let dir = root().canonicalize()?.join(format!("target/rust-{RUST_VERSION}"));
     if !dir.join("lib/rustlib/src").exists() {

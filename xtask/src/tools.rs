@@ -36,8 +36,8 @@ pub(crate) fn pebble(name: &str) -> Result<PathBuf> {
     from_go(name, &format!("github.com/letsencrypt/pebble/v2/cmd/{name}@v2.10.1"))
 }
 
-/// The path of the judge of histories, which is built from `tests/porcupine`. Its `go.sum` pins
-/// Porcupine.
+/// The path of the linearizability checker, which is built from `tests/porcupine`. Its `go.sum`
+/// pins Porcupine.
 pub(crate) fn porcupine() -> Result<PathBuf> {
     let root = root().canonicalize()?;
     let program = root.join("target/porcupine/judge");
@@ -103,7 +103,7 @@ fn python_behind_shim() -> Option<PathBuf> {
     let ask = |script| output(Command::new("sh").args(["-c", script])).ok();
     ask("command -v python3").filter(|found| found.ends_with("/shims/python3"))?;
     let real = PathBuf::from(ask("python3 -c 'import sys; print(sys.executable)'")?);
-    // A Python below `/usr` is left out, because its system folder must not move to the front of
+    // A Python below `/usr` is left out, because its system directory must not move to the front of
     // the `PATH`.
     (!real.starts_with("/usr")).then_some(real)
 }

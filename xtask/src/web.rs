@@ -23,7 +23,7 @@ pub(crate) fn build_if_possible() -> bool {
     if !TOOLS.iter().all(|(_, program)| is_installed(program)) {
         println!("The dashboard is not built, because that needs Node.js and npm.");
     } else if let Err(error) = build_if_stale() {
-        println!("WARNING: going on without building the dashboard: {error:#}");
+        println!("WARNING: continuing without building the dashboard: {error:#}");
     }
     root().join(BUILT).exists()
 }

@@ -1,5 +1,6 @@
 //! Networks across hosts: speed, updates under load, and how soon every node knows.
 
+mod clients;
 pub(crate) mod place;
 mod polite;
 pub(crate) mod release;
@@ -10,7 +11,6 @@ mod streams;
 mod tables;
 mod traffic;
 pub(crate) mod updates;
-mod visitors;
 mod wireguard_go;
 
 pub(crate) use polite::{check_health, serve};
@@ -128,11 +128,11 @@ async fn client_place(hosts: &mut Hosts) -> Result<Netns> {
     Ok(Netns::of_process(pid))
 }
 
-/// The virtual address of a service in its own network, which comes after that of the published
+/// The virtual IP of a service in its own network, which comes after that of the published
 /// ports.
 fn virtual_address(service: &Value) -> Result<Ipv4Addr> {
     let addresses = list(&service["Endpoint"]["VirtualIPs"]);
-    let last = addresses.last().context("no virtual address")?;
+    let last = addresses.last().context("no virtual IP")?;
     let text = last["Addr"].as_str().context("no address")?;
     Ok(text.split('/').next().unwrap_or(text).parse()?)
 }

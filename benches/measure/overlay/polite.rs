@@ -55,7 +55,7 @@ pub(crate) async fn check_health() -> Result<()> {
     ask(&mut stream, true).await.map(drop)
 }
 
-/// One connection. The client judges and counts how it ends.
+/// One connection. The client classifies and counts how it ends.
 async fn visit(mut stream: TcpStream, mut stopping: watch::Receiver<bool>) {
     if let Err(error) = converse(&mut stream, &mut stopping).await {
         eprintln!("a connection was broken off: {error:#}");

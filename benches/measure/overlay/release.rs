@@ -1,8 +1,8 @@
 //! The time from a changed line to the new answer, on one server: `shoal deploy`, and Docker's
 //! `build` and `service update`.
 //!
-//! Neither side gets a setting beyond the way in for visitors, which is a route or a published
-//! port. One visitor asks all the time, over plain HTTP, because Swarm has no proxy.
+//! Neither side gets a setting beyond an entry point for clients, which is a route or a published
+//! port. One client sends requests continuously, over plain HTTP, because Swarm has no proxy.
 
 use super::place::Netns;
 use crate::api::until;
@@ -22,7 +22,7 @@ use tokio::net::TcpStream;
 
 /// Medians are of this many releases after one that is not counted.
 const TIMES: usize = 5;
-/// Between two requests of the visitor.
+/// Between two requests of the client.
 const PAUSE: Duration = Duration::from_millis(20);
 /// A request that takes longer has failed.
 const REQUEST_MAX: Duration = Duration::from_secs(1);
@@ -39,12 +39,12 @@ const COMPOSE_FILE: &str = r#"services:
     build: .
     x-routes: ["shop.localhost:80,tls=off"]
 "#;
-/// Gets the socket, the folder and the number of the release. The port is the host's own: Swarm's
-/// mesh needs IPVS in the kernel. The client is the one that comes with Debian's `dockerd`, because
-/// a newer one needs a plugin for BuildKit.
+/// Gets the socket, the directory and the number of the release. The port is the host's own:
+/// Swarm's mesh needs IPVS in the kernel. The client is the one that comes with Debian's `dockerd`,
+/// because a newer one needs a plugin for BuildKit.
 const SWARM_RELEASE: &str = include_str!("swarm_release.sh");
 
-/// What the visitor has seen of one release.
+/// What the client has seen of one release.
 #[derive(Default)]
 struct Visits {
     first_new_answer: Option<Instant>,
@@ -68,24 +68,24 @@ pub(crate) async fn measure(part: Option<&str>, times: Option<usize>) -> Result<
 }
 
 async fn on_server(hosts: &mut Hosts, name: &str, times: usize) -> Result<()> {
-    let folder = hosts.host("manager1")?.dir.join("shop");
-    std::fs::create_dir(&folder)?;
-    std::fs::write(folder.join("Dockerfile"), DOCKERFILE)?;
-    std::fs::write(folder.join("compose.yaml"), COMPOSE_FILE)?;
+    let directory = hosts.host("manager1")?.dir.join("shop");
+    std::fs::create_dir(&directory)?;
+    std::fs::write(directory.join("Dockerfile"), DOCKERFILE)?;
+    std::fs::write(directory.join("compose.yaml"), COMPOSE_FILE)?;
     if name == "shoal" {
         hosts.join().await?;
         let host = hosts.host("manager1")?;
-        let file = folder.join("compose.yaml").display().to_string();
+        let file = directory.join("compose.yaml").display().to_string();
         let deploy =
             async |_: usize| anyhow::Ok(host.shoal(["deploy", "-c", &file]).await.map(drop)?);
-        return repeat(host, &folder, name, times, deploy).await;
+        return repeat(host, &directory, name, times, deploy).await;
     }
     let api = hosts.become_swarm(1, "127.0.0.0/8").await?;
     let host = hosts.host("manager1")?;
     let archive = host.dir.join("busybox.tar");
     std::fs::write(&archive, busybox_root())?;
-    let [socket, archive, context] =
-        [api.socket(), archive.as_path(), folder.as_path()].map(|path| path.display().to_string());
+    let [socket, archive, context] = [api.socket(), archive.as_path(), directory.as_path()]
+        .map(|path| path.display().to_string());
     host.run(["docker", "-H", &format!("unix://{socket}"), "import", &archive, IMAGE]).await?;
     let update = async |number: usize| {
         let number = number.to_string();
@@ -93,14 +93,14 @@ async fn on_server(hosts: &mut Hosts, name: &str, times: usize) -> Result<()> {
             host.run(["sh", "-ec", SWARM_RELEASE, &socket, &context, &number]).await.map(drop)?,
         )
     };
-    repeat(host, &folder, name, times, update).await
+    repeat(host, &directory, name, times, update).await
 }
 
 /// `release` gets the number of the release, of which 0 is the first, and returns when its commands
 /// have ended.
 async fn repeat(
     host: &Host,
-    folder: &Path,
+    directory: &Path,
     name: &str,
     times: usize,
     release: impl AsyncFn(usize) -> Result<()>,
@@ -115,14 +115,14 @@ async fn repeat(
         let page = format!("release {number}\n");
         let is_over = Arc::new(AtomicBool::new(false));
         let start = Instant::now();
-        std::fs::write(folder.join("page"), &page)?;
+        std::fs::write(directory.join("page"), &page)?;
         let flag = Arc::clone(&is_over);
-        let visitor = place.thread(async move || visit(address, &page, &flag).await);
+        let client = place.thread(async move || visit(address, &page, &flag).await);
         let released = release(number).await;
         let took = start.elapsed();
         is_over.store(true, Ordering::Relaxed);
         released?;
-        let visits = visitor.join().map_err(|_| anyhow!("the visitor died"))??;
+        let visits = client.join().map_err(|_| anyhow!("the client died"))??;
         if number > 0 {
             answered.push(visits.first_new_answer.context("no new answer")?.duration_since(start));
             ended.push(took);

@@ -81,9 +81,7 @@ pub(super) async fn measure(hosts: &mut Hosts, times: Option<usize>) -> Result<(
         trackers.wrk("shoal, published, task's node", &outside, near.address, MESH_PORT).await?;
         trackers.wrk("shoal, published, other node", &outside, far.address, MESH_PORT).await?;
         trackers.wrk("shoal, container to container", &inside.place, site.address, PORT).await?;
-        trackers
-            .wrk("shoal, virtual address", &inside.place, virtual_address(&shown)?, PORT)
-            .await?;
+        trackers.wrk("shoal, virtual IP", &inside.place, virtual_address(&shown)?, PORT).await?;
         if let Some((nodes, image)) = rival()? {
             swarm(&nodes, &image).await?;
         }
@@ -91,7 +89,7 @@ pub(super) async fn measure(hosts: &mut Hosts, times: Option<usize>) -> Result<(
     api.remove_service(SERVICE).await
 }
 
-/// Compares requests to a virtual address, and through the published port of another node.
+/// Compares requests to a virtual IP, and through the published port of another node.
 pub(super) async fn in_turn(both: [&mut Hosts; 2], pairs: usize) -> Result<()> {
     let mut sides = Vec::new();
     for hosts in both {
@@ -112,7 +110,7 @@ pub(super) async fn in_turn(both: [&mut Hosts; 2], pairs: usize) -> Result<()> {
         let trackers = [near, far].into_iter().filter_map(|host| host.init_pid);
         sides.push((ways, Trackers(trackers.map(Netns::of_process).collect()), api, server));
     }
-    for (way, name) in ["virtual address", "published port"].into_iter().enumerate() {
+    for (way, name) in ["virtual IP", "published port"].into_iter().enumerate() {
         for (kind, options) in HABITS {
             compare([format!("10,000 requests, {name}, {kind}")], pairs, async |side, _| {
                 let (ways, trackers, ..) = &sides[side];

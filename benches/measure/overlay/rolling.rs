@@ -1,9 +1,9 @@
 //! A rolling update of ten tasks under load, through the published port of every node and through
-//! the virtual address.
+//! the virtual IP.
 
+use super::clients::{Clients, EntryPoint, Habit, SLOW, Tally};
 use super::place::Netns;
 use super::polite;
-use super::visitors::{EntryPoint, Habit, SLOW, Tally, Visitors};
 use super::{IDLE, NETWORK, client_place, virtual_address};
 use crate::api::{Api, list, until};
 use crate::hosts::Hosts;
@@ -140,7 +140,7 @@ async fn series(
 
 /// One update under load. Returns its duration, and prints each failed request.
 async fn update(api: &Api, crowds: &mut [Crowd], round: usize) -> Result<Duration> {
-    let visitors: Vec<_> = crowds.iter().map(Crowd::start).collect();
+    let clients: Vec<_> = crowds.iter().map(Crowd::start).collect();
     tokio::time::sleep(MARGIN).await;
     let begin = Instant::now();
     api.redeclare(SERVICE, |spec| {
@@ -150,8 +150,8 @@ async fn update(api: &Api, crowds: &mut [Crowd], round: usize) -> Result<Duratio
     wait_for_round(api, round).await?;
     let took = begin.elapsed();
     tokio::time::sleep(MARGIN).await;
-    for (crowd, visitors) in crowds.iter_mut().zip(visitors) {
-        let tally = visitors.finish()?;
+    for (crowd, clients) in crowds.iter_mut().zip(clients) {
+        let tally = clients.finish()?;
         for (when, what) in &tally.told {
             println!("  round {round}, {}, {}, {when:.2?}: {what}", crowd.name, crowd.habit);
         }
@@ -195,7 +195,7 @@ async fn crowds(hosts: &Hosts, outside: &Netns, api: &Api) -> Result<Vec<Crowd>>
             sum: Tally::default(),
         });
         crowds.push(Crowd {
-            name: "virtual address",
+            name: "virtual IP",
             place: inside.place.clone(),
             servers: vec![(SocketAddr::from((virtual_address(&service)?, polite::PORT)), None)],
             habit,
@@ -206,8 +206,8 @@ async fn crowds(hosts: &Hosts, outside: &Netns, api: &Api) -> Result<Vec<Crowd>>
 }
 
 impl Crowd {
-    fn start(&self) -> Visitors {
-        Visitors::start(&self.place, self.servers.clone(), self.habit)
+    fn start(&self) -> Clients {
+        Clients::start(&self.place, self.servers.clone(), self.habit)
     }
 
     /// Waits until every entry point answers.

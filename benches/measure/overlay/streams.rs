@@ -16,7 +16,7 @@ const ROUND_TRIPS: usize = 5_000;
 const ECHO_MAX: Duration = Duration::from_secs(2);
 /// The clock ticks per second in `/proc/stat`, on every architecture that Linux runs on today.
 const TICKS_PER_SECOND: f64 = 100.0;
-/// Columns of `/proc/stat` in which a processor rests: idle, and waiting for a disk.
+/// Columns of `/proc/stat` in which a CPU does no work: idle, and waiting for a disk.
 const RESTING: [usize; 2] = [3, 4];
 
 /// A network path to measure, from a client's network namespace to a server's.
@@ -136,7 +136,7 @@ impl Way {
     }
 }
 
-/// Time for which the machine's processors have worked so far.
+/// Time for which the machine's CPUs have worked so far.
 fn busy_seconds() -> Result<f64> {
     let text = std::fs::read_to_string("/proc/stat")?;
     let line = text.lines().next().context("no line in /proc/stat")?;

@@ -96,7 +96,7 @@ async fn between(nodes: &[Api; 2], name: &str, service: &str, network: &str) -> 
 }
 
 /// Switches the offloads of the mesh's devices, and of the links between the hosts, so that every
-/// packet travels by itself.
+/// packet is sent individually.
 async fn set_offloads(hosts: &Hosts, to: &str) -> Result<()> {
     for name in ["worker1", "worker2"] {
         let pid = hosts.host(name)?.init_pid.context("a host without init")?;

@@ -1,7 +1,7 @@
 //! An update under load, in Shoal and in Docker Swarm: three hosts each, the same spec, server and
 //! clients.
 //!
-//! Clients look the service up for every request. Swarm has virtual addresses only on a kernel with
+//! Clients look the service up for every request. Swarm has virtual IPs only on a kernel with
 //! IPVS, so both are also measured with `dnsrr`.
 
 use super::place::Netns;

@@ -2,9 +2,9 @@
 
 use crate::container::{self, STOP_GRACE_S};
 use shoal_guarantees::{Behavior, FailureAction, Mode, Order, Version};
-use shoal_model::probe::Probe;
-use shoal_model::replica_group::Membership;
 use shoal_model::route::{RouteOptions, RouteSpec, RouteTls};
+use shoal_model::spec::probe::Probe;
+use shoal_model::spec::replica_group::Membership;
 use shoal_model::spec::{self, Job, OnPartition, RestartCondition, UpdateConfig, UpdateOrder};
 use shoal_model::{ServiceMode, ServiceSpec, testing};
 use std::fmt;

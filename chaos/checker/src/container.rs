@@ -4,7 +4,8 @@
 use crate::time::whole_seconds;
 use shoal_agent::runtime::{ContainerPhase, Exit, Running};
 use shoal_guarantees::{Behavior, Phase, StopCause, Version};
-use shoal_model::{ContainerId, Timestamp, fence};
+use shoal_model::primitives::fencing;
+use shoal_model::{ContainerId, Timestamp};
 use std::time::Duration;
 
 /// From a program's start until it serves.
@@ -136,7 +137,7 @@ impl Program {
     pub(crate) fn renew(&mut self, kill_at: u64, now: u64) {
         if self.fence.is_none_or(|fence| fence.signal_at.is_some()) {
             let left = Duration::from_secs(kill_at.saturating_sub(now));
-            let signal_at = Some(now + whole_seconds(fence::signal_after(left)));
+            let signal_at = Some(now + whole_seconds(fencing::signal_after(left)));
             self.fence = Some(Fence { signal_at, kill_at });
         }
     }

@@ -6,10 +6,10 @@ use crate::step::{Fault, Operation, Recovery, Step};
 use crate::worker::Daemon;
 use crate::world::{SERVICE, World};
 use shoal_guarantees::{Behavior, Disturbance, Mode, Version, Violation};
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::Steering;
 use shoal_model::control::request::{SteerService, UpdateNode, UpdateService};
-use shoal_model::session::HELD_LEASE;
+use shoal_model::messages::session::HELD_LEASE;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{
     Availability, Cluster, ClusterSpec, Node, NodeSpec, NodeState, ServiceMode, ServiceSpec,
 };
@@ -177,7 +177,7 @@ impl World {
             }
             Operation::SlowHeartbeats => {
                 let mut cluster = Cluster::clone(state.cluster().expect("the store has a cluster"));
-                // The API raises the lease and the down limit with the period.
+                // The API raises the lease and the node timeout with the period.
                 let period_ms = SLOW_HEARTBEAT_S * 1_000;
                 let spec = ClusterSpec {
                     heartbeat_period_ms: period_ms,

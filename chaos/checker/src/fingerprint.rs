@@ -1,13 +1,13 @@
 //! Decides which states count as the same, so that the search visits only one of them.
 //!
-//! A fingerprint leaves out what differs between runs and decides nothing: ids, versions of the
+//! A fingerprint leaves out what differs between runs but affects no decision: ids, versions of the
 //! store, addresses, texts, and the time of the run. An age counts only up to the longest wait that
 //! depends on it. It also leaves out how far the update's deadline is, which is later than every
 //! other timer.
 //!
 //! Leaving out too much can hide a counterexample, but can't invent one. The random runs use no
-//! fingerprints to skip states, and so check these choices. The structures of the product are taken
-//! apart without `..`, so that a new field does not compile until it is considered here.
+//! fingerprints to skip states, and so check these choices. The structures of the product are
+//! destructured without `..`, so that a new field does not compile until it is considered here.
 
 use crate::configuration::MONITOR_S;
 use crate::container::{self, Container, ContainerState, Program, Request};
@@ -17,12 +17,11 @@ use crate::worker::{Daemon, Wait, Worker, WorkerTask};
 use crate::world::World;
 use shoal_agent::local_task::{HeldState, LocalTask};
 use shoal_manager::dispatcher::gate::{Gate, Held};
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::proof::Proof;
+use shoal_model::primitives::fencing;
 use shoal_model::service::UpdateStatus;
-use shoal_model::{
-    Node, ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp, fence,
-};
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::task::proof::Proof;
+use shoal_model::{Node, ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use shoal_rules::orchestrator::{ATTEMPTS_PER_SLOT, ended_badly};
 use shoal_store::{accepts_report, holds_node};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -218,7 +217,7 @@ impl Fingerprint<'_> {
         if may_run && *desired > TaskState::Running && !skips_draining {
             // The wait for leases before the task is given up begins anew with each term.
             let led_for = self.world.leader.as_ref().map(|it| self.world.second - it.loops.since);
-            let wait = self.world.store.heartbeats().lease + fence::MARGIN;
+            let wait = self.world.store.heartbeats().lease + fencing::MARGIN;
             self.add(self.age(meta.updated_at).min(led_for.unwrap_or(0)).min(wait.as_secs()));
         }
         let update = self.world.service().update_status.as_ref();
@@ -421,7 +420,7 @@ impl Fingerprint<'_> {
             self.add(served_since.map(|since| (time.instant() - since).as_secs()));
         }
         self.add(held.as_ref().filter(|_| has_daemon).map(|held| match &held.state {
-            HeldState::Exited { verdict, .. } => Some(discriminant(verdict)),
+            HeldState::Exited { outcome, .. } => Some(discriminant(outcome)),
             HeldState::Created | HeldState::Running { .. } => None,
         }));
         self.add(match wait {

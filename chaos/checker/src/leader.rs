@@ -8,7 +8,7 @@ use shoal_manager::dispatcher::liveness::Liveness;
 use shoal_manager::loops::orchestrator::Orchestrator;
 use shoal_manager::loops::reaper::Reaper;
 use shoal_manager::loops::scheduler::SchedulerLoop;
-use shoal_model::command::StoreAction;
+use shoal_model::store::command::StoreAction;
 use shoal_model::{NodeId, TaskId};
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::State;

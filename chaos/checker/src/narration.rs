@@ -1,4 +1,4 @@
-//! Tells a run as steps that a person can repeat on a playground.
+//! Describes a run as steps that a person can repeat on a playground.
 
 use crate::configuration::Configuration;
 use crate::container::{self, CRASH_S, JOB_S, REQUEST_S, START_S};
@@ -48,9 +48,9 @@ pub(crate) fn narrate(
     }
     world.plan();
     let lasting = || world.settled().into_iter().find(|it| it.guarantee == guarantee);
-    let verdict = violation.map(|it| it.to_string());
-    let verdict = verdict.or_else(|| lasting().map(|it| format!("{it}, and that never changes")));
-    line(world.second, '!', &verdict.unwrap_or_else(|| format!("{guarantee} is kept")));
+    let outcome = violation.map(|it| it.to_string());
+    let outcome = outcome.or_else(|| lasting().map(|it| format!("{it}, and that never changes")));
+    line(world.second, '!', &outcome.unwrap_or_else(|| format!("{guarantee} is kept")));
     text
 }
 

@@ -1,4 +1,4 @@
-//! The first state of a configuration, and the way from each state to the next.
+//! The first state of a configuration, and the transition from each state to the next.
 
 use crate::configuration::Configuration;
 use crate::container::{CRASH_S, REQUEST_S, START_S, STOP_GRACE_S};
@@ -8,9 +8,9 @@ use crate::worker::Worker;
 use crate::world::{SERVICE, World};
 use shoal_guarantees::{Limits, Mode, Monitor, Violation};
 use shoal_manager::loops::allocator::AllocatorLoop;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::level::FEATURE_LEVEL;
+use shoal_model::cluster::level::FEATURE_LEVEL;
 use shoal_model::network::{WireGuardBackend, WireGuardDescription};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{
     ClusterSpec, Node, NodeDescription, NodeId, NodeSpec, Resources, Version, testing,
 };

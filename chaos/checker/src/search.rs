@@ -114,9 +114,9 @@ impl<'a> Search<'a> {
 
         steps.extend(world.recoveries().into_iter().map(Step::Recovery));
         if self.bounds.allow_more(&world.disturbances) {
-            let mut verdicts = [None; Disturbance::ALL.len()];
+            let mut outcomes = [None; Disturbance::ALL.len()];
             let mut allows = |kind: Disturbance| {
-                *verdicts[kind as usize].get_or_insert_with(|| {
+                *outcomes[kind as usize].get_or_insert_with(|| {
                     self.bounds.allow(&[world.disturbances.as_slice(), &[kind]].concat())
                 })
             };

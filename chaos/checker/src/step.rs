@@ -18,7 +18,7 @@ pub(crate) enum Step {
 pub(crate) enum SystemStep {
     /// The actions of a loop's pass are committed.
     Commit(Loop),
-    /// The watchdog's verdicts about nodes are committed.
+    /// The watchdog's decisions about nodes are committed.
     JudgeNodes,
 
     /// A worker opens a session. Unless it counts as down, it receives all of its assignments too.

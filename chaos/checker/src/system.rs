@@ -10,7 +10,7 @@ use shoal_manager::FULL_PASS_PERIOD;
 use shoal_manager::dispatcher::gate::Gate;
 use shoal_manager::dispatcher::leases::{Renewal, SessionLease, holds_lease};
 use shoal_manager::dispatcher::{assignments, status_actions, watchdog};
-use shoal_model::command::StoreAction;
+use shoal_model::store::command::StoreAction;
 use shoal_model::{NodeId, Task, TaskId, TaskStatus, Version};
 use shoal_store::accepts_report;
 use std::cell::RefCell;
@@ -26,7 +26,7 @@ impl World {
         };
         let mut steps =
             Vec::from_iter(Loop::ALL.into_iter().filter(proposes).map(SystemStep::Commit));
-        if !watchdog::verdicts(&self.store, &leader.dispatcher.liveness, self.time().instant())
+        if !watchdog::outcomes(&self.store, &leader.dispatcher.liveness, self.time().instant())
             .is_empty()
         {
             steps.push(SystemStep::JudgeNodes);
@@ -63,7 +63,7 @@ impl World {
                 );
             }
             SystemStep::JudgeNodes => {
-                self.commit(watchdog::verdicts(
+                self.commit(watchdog::outcomes(
                     &self.store,
                     &leader.dispatcher.liveness,
                     time.instant(),
@@ -304,7 +304,7 @@ impl World {
                 dispatcher.liveness.record_contact(worker.id, time.instant());
             }
             leases(&dispatcher, time) != leases_now
-                || !watchdog::verdicts(&self.store, &dispatcher.liveness, time.instant()).is_empty()
+                || !watchdog::outcomes(&self.store, &dispatcher.liveness, time.instant()).is_empty()
                 || !self.opened_gate(&dispatcher, time).1.is_empty()
         };
         (1..latest).find(is_due).unwrap_or(latest)

@@ -10,7 +10,7 @@ use shoal_agent::runtime::{Found, Health};
 use shoal_agent::step::{Action, Wanted, merge_assignment};
 use shoal_agent::{Conclusion, Grant, first_status};
 use shoal_guarantees::{Phase, StopCause};
-use shoal_model::session::{AssignmentChange, AssignmentsKind, AssignmentsMessage};
+use shoal_model::messages::session::{AssignmentChange, AssignmentsKind, AssignmentsMessage};
 use shoal_model::spec::OnPartition;
 use shoal_model::{ContainerId, NodeId, Task, TaskId, TaskState, TaskStatus, Timestamp, Version};
 use std::rc::Rc;

@@ -9,9 +9,10 @@ use shoal_guarantees::{
     self as guarantees, Contact, Disturbance, Mode, Monitor, Observation, Phase, Process, Rollout,
     Violation,
 };
-use shoal_model::command::{Command, Outcome, StoreAction};
+use shoal_model::primitives::fencing;
 use shoal_model::service::UpdateState;
-use shoal_model::{Availability, Service, ServiceId, ServiceMode, TaskId, Version, fence};
+use shoal_model::store::command::{Command, Outcome, StoreAction};
+use shoal_model::{Availability, Service, ServiceId, ServiceMode, TaskId, Version};
 use shoal_rules::task::in_rotation;
 use shoal_store::State;
 use std::rc::Rc;
@@ -192,7 +193,7 @@ impl World {
             // It is longer if the node's daemon had announced a restart.
             let of_removed = self.store.tasks().filter_map(|task| task.unexpired_fence());
             let of_removed = of_removed.map(|fence| fence + times.down_limit);
-            of_removed.fold(timeout + fence::MARGIN, Ord::max)
+            of_removed.fold(timeout + fencing::MARGIN, Ord::max)
         });
         Observation {
             now: self.time().elapsed(),

@@ -1,6 +1,6 @@
 //! What the invariants need to know about earlier observations.
 //!
-//! A stop takes effect some time after the managers have decided on it, and can't be taken back. So
+//! A stop takes effect some time after the managers have decided on it, and can't be cancelled. So
 //! a fact that justifies a stop is remembered, even if it no longer holds when the signal arrives.
 
 use crate::observation::{

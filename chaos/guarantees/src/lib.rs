@@ -13,7 +13,7 @@
 //!
 //! * The crate depends on no other crate of Shoal, so a bug in the product can't change what a
 //!   guarantee means.
-//! * Guarantees are about the programs that really run. The reported state of an update is judged
+//! * Guarantees are about the programs that really run. The reported state of an update is checked
 //!   too, but it never counts as proof that something runs.
 #![forbid(unsafe_code)]
 

@@ -69,12 +69,12 @@ impl Monitor {
             (Guarantee::JobRunsAtMostOnce, safety::job_runs_at_most_once(&self.history)),
             (Guarantee::ReportedOutcomeIsTrue, outcome),
         ]));
-        found.extend(stops.iter().flat_map(|stop| self.judge_stop(seen, stop)));
-        found.extend(self.judge_reactions(seen));
+        found.extend(stops.iter().flat_map(|stop| self.evaluate_stop(seen, stop)));
+        found.extend(self.evaluate_reactions(seen));
         let is_same_spec = before
             .is_some_and(|it| (it.mode, it.version) == (seen.service.mode, seen.service.version));
         let is_due = self.follow_failovers(seen) && is_same_spec;
-        found.extend(self.judge_shortages(seen, is_due));
+        found.extend(self.evaluate_shortages(seen, is_due));
         found
     }
 
@@ -126,7 +126,11 @@ impl Monitor {
         ]
     }
 
-    fn judge_stop(&self, seen: &Observation, stop: &Stop<'_>) -> impl Iterator<Item = Violation> {
+    fn evaluate_stop(
+        &self,
+        seen: &Observation,
+        stop: &Stop<'_>,
+    ) -> impl Iterator<Item = Violation> {
         let last_good = safety::bad_version_spares_last_good_task(seen, &self.history, stop);
         violations([
             (Guarantee::ConnectionsDrainBeforeStop, safety::connections_drain_before_stop(stop)),
@@ -139,7 +143,7 @@ impl Monitor {
         ])
     }
 
-    fn judge_reactions(&mut self, seen: &Observation) -> impl Iterator<Item = Violation> {
+    fn evaluate_reactions(&mut self, seen: &Observation) -> impl Iterator<Item = Violation> {
         let limit = self.limits.reaction;
         let overlap = safety::stop_first_does_not_overlap(seen, &self.history);
         let has_lasted = self.overlap.exceeds(limit, overlap.is_some(), seen.now);
@@ -172,7 +176,7 @@ impl Monitor {
         is_due
     }
 
-    fn judge_shortages(
+    fn evaluate_shortages(
         &mut self,
         seen: &Observation,
         is_due: bool,

@@ -74,8 +74,8 @@ pub(crate) fn planned_work_keeps_capacity(seen: &Observation, stop: &Stop<'_>) -
         .then(|| format!("{process} is stopped while {others} other slots wait for a replacement"))
 }
 
-/// The managers decide on a stop when they take the task out of rotation. What they could know is
-/// judged at that time too.
+/// The managers decide on a stop when they take the task out of rotation. The decision is checked
+/// against what they could know at that time.
 pub(crate) fn bad_version_spares_last_good_task(
     seen: &Observation,
     history: &History,
@@ -112,7 +112,7 @@ pub(crate) fn reachable_task_stays(stop: &Stop<'_>) -> Option<String> {
         .then(|| format!("{} is stopped for a task that no other node has reached", stop.process))
 }
 
-/// Judges the moment at which an update is reported as complete.
+/// Checks the moment at which an update is reported as complete.
 pub(crate) fn reported_outcome_is_true(
     seen: &Observation,
     history: &History,

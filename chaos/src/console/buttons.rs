@@ -24,7 +24,7 @@ pub(super) enum Button {
     /// There is one snapshot at a time.
     TakeSnapshot,
     /// Switches the machine off, and gives it the disks of the snapshot.
-    PutBack,
+    Reverted,
     PowerOff,
     /// Starts the daemon, or starts it again.
     Start,
@@ -58,7 +58,7 @@ impl Console {
         let others = MACHINES.into_iter().filter(|other| *other != number).map(host);
         match button {
             Button::TakeSnapshot => copy(number, SNAPSHOT),
-            Button::PutBack => {
+            Button::Reverted => {
                 power_off(world, sim, number);
                 copy(SNAPSHOT, number);
             }

@@ -1,8 +1,8 @@
 //! A database on a small cluster whose owner uses the provider's console: machines are cloned, and
-//! disks are put back to snapshots.
+//! disks are reverted to snapshots.
 //!
-//! At no instant may the volume have two writers, or a clone a session. No write may find older
-//! data than the owner has chosen, and the newer data must stay on some disk.
+//! The volume must never have two writers, and a clone must never get a session. No write may find
+//! older data than the owner has chosen, and the newer data must stay on some disk.
 //!
 //! `buttons` has what the console does to machines, and `owner` presses them.
 
@@ -19,16 +19,16 @@ use shoal_store::check_invariants;
 use std::time::Duration;
 
 const STEP: Duration = Duration::from_millis(10);
-/// Longest simulated time of a run. Each scene has a limit of its own.
+/// Longest simulated time of a run. Each scenario has a limit of its own.
 const DURATION: Duration = Duration::from_secs(3_600);
 
-/// Plays every scene once, in an order and with further faults that follow from the seed.
+/// Runs every scenario once, in an order and with further faults that follow from the seed.
 ///
 /// # Errors
-/// A rule was broken, or a scene has not come to its end.
+/// A rule was broken, or a scenario did not finish.
 pub fn simulate_console(seed: u64, trace: Trace) -> Result<(), Failure> {
-    let folder = data_roots(seed)?;
-    let world = World::new(seed, trace, folder.path());
+    let directory = data_roots(seed)?;
+    let world = World::new(seed, trace, directory.path());
     let mut sim = network(seed, STEP, DURATION);
     for number in MACHINES {
         let world = world.clone();

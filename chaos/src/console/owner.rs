@@ -10,12 +10,12 @@ use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use shoal_model::control::Request;
 use shoal_model::control::request::{AdoptVolume, ChooseMachine, CreateService, ReplaceVolumeData};
-use shoal_model::netstate::STACK_LABEL;
-use shoal_model::placement::Together;
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::spec::placement::Together;
 use shoal_model::volume::DataSource;
 use shoal_model::volume::found::LocalData;
 use shoal_model::{NodeId, OperationId, ServiceId, Volume};
-use shoal_rules::clones;
+use shoal_rules::cluster::clones;
 use shoal_store::State;
 use std::ops::Range;
 use std::time::Duration;
@@ -30,12 +30,12 @@ const WRITER: ServiceId = ServiceId::from_bits(1);
 const READER: ServiceId = ServiceId::from_bits(2);
 
 const SCENES: [(Victim, Event); 10] = [
-    (Victim::Holder, Event::PutBack(Wanted::Newer)),
-    (Victim::Holder, Event::PutBack(Wanted::Older)),
-    (Victim::Standby, Event::PutBack(Wanted::Newer)),
-    (Victim::FormerHolder, Event::PutBack(Wanted::Newer)),
-    (Victim::LaterHolder, Event::PutBack(Wanted::Newer)),
-    (Victim::Manager, Event::PutBack(Wanted::Newer)),
+    (Victim::Holder, Event::Reverted(Wanted::Newer)),
+    (Victim::Holder, Event::Reverted(Wanted::Older)),
+    (Victim::Standby, Event::Reverted(Wanted::Newer)),
+    (Victim::FormerHolder, Event::Reverted(Wanted::Newer)),
+    (Victim::LaterHolder, Event::Reverted(Wanted::Newer)),
+    (Victim::Manager, Event::Reverted(Wanted::Newer)),
     (Victim::Holder, Event::CloneRejected),
     (Victim::Holder, Event::CloneChosen),
     (Victim::Holder, Event::CloneRegretted),
@@ -57,14 +57,14 @@ enum Victim {
 /// What is done with the snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Event {
-    PutBack(Wanted),
+    Reverted(Wanted),
     CloneRejected,
     CloneChosen,
     /// The owner chooses the clone, and then the original again.
     CloneRegretted,
 }
 
-/// The data that the owner chooses if the volume is in doubt.
+/// The data that the owner chooses if the volume has conflicting data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Wanted {
     Newer,
@@ -97,7 +97,7 @@ pub(super) async fn run(world: World, console: Console) -> turmoil::Result {
 impl Owner {
     async fn create(&mut self) {
         let database = if self.api.random.random() { Database::Copied } else { Database::Fenced };
-        self.world.with_ledger(|ledger| ledger.add_database(database.name()));
+        self.world.with_catalog(|catalog| catalog.add_database(database.name()));
         let mut writer = database.spec();
         writer.together = Together::Data;
         writer.labels.insert(STACK_LABEL.to_owned(), "shop".to_owned());
@@ -111,7 +111,7 @@ impl Owner {
         self.settle(Wanted::Newer).await;
     }
 
-    /// `None`: a machine that the scene needs is missing.
+    /// `None`: a machine that the scenario needs is missing.
     async fn play(&mut self, victim: Victim, event: Event) -> Option<()> {
         let volume = self.volume().await;
         let standby = volume.status.copies.choose(&mut self.api.random)?.node_id;
@@ -128,26 +128,26 @@ impl Owner {
             self.repeat(ReplaceVolumeData { target: Some(standby), ..moving }).await;
         }
         self.settle(Wanted::Newer).await;
-        if let Event::PutBack(wanted) = event {
-            self.put_back(node_id, number).await?;
+        if let Event::Reverted(wanted) = event {
+            self.reverted(node_id, number).await?;
             self.settle(wanted).await;
         } else {
             self.boot_clone(node_id, number, event).await?;
             self.settle(Wanted::Newer).await;
         }
-        self.world.with_ledger(|ledger| ledger.newer = None);
+        self.world.with_catalog(|catalog| catalog.newer = None);
         Some(())
     }
 
     /// Half of the time, another machine is off while this one comes back.
-    async fn put_back(&mut self, node_id: NodeId, number: u64) -> Option<()> {
+    async fn reverted(&mut self, node_id: NodeId, number: u64) -> Option<()> {
         if let Some(raft_id) =
             self.world.newest()?.node(node_id)?.manager.as_ref().map(|place| place.raft_id)
         {
             // A log that has gone back is replaced, as a damaged one is.
             self.world.with_plan(|plan| plan.damaged = Some((number, raft_id)));
         }
-        self.console.press(Button::PutBack, number).await;
+        self.console.press(Button::Reverted, number).await;
         self.note_newer_data(node_id).await;
         let other = *MACHINES.choose(&mut self.api.random)?;
         let is_off = other != self.spare && other != number && self.api.random.random();
@@ -167,7 +167,7 @@ impl Owner {
     async fn boot_clone(&mut self, node_id: NodeId, original: u64, event: Event) -> Option<()> {
         let clone = self.spare;
         self.world.with_plan(|plan| plan.unchosen_clone = Some(clone));
-        for button in [Button::PutBack, Button::Disconnect, Button::Start] {
+        for button in [Button::Reverted, Button::Disconnect, Button::Start] {
             self.console.press(button, clone).await;
         }
         if self.api.random.random() {
@@ -219,17 +219,19 @@ impl Owner {
         self.api.wait_for(|state| state.volumes().any(|volume| holds(volume)).then_some(())).await;
     }
 
-    /// Has the checks watch the standbys' data, if this node, whose disk went back, is the holder.
+    /// Tells the checks to watch the standbys' data if this node, whose disk was reverted, is the
+    /// primary node.
     async fn note_newer_data(&self, node_id: NodeId) {
         let volume = self.volume().await;
         let copies = volume.whole_copies().filter_map(|(id, _)| self.copy_on(&volume, id));
         let oldest = copies.map(|copy| copy.content.0).min().filter(|_| volume.node_id == node_id);
-        self.world.with_ledger(|ledger| ledger.newer = oldest.map(|first| first..=ledger.writes()));
+        self.world
+            .with_catalog(|catalog| catalog.newer = oldest.map(|first| first..=catalog.writes()));
     }
 
     /// Does what the cluster asks for, until all is well and a new write has reached both standbys.
     async fn settle(&mut self, wanted: Wanted) {
-        let last_write = self.world.with_ledger(|ledger| ledger.writes());
+        let last_write = self.world.with_catalog(|catalog| catalog.writes());
         while !self.world.newest().is_some_and(|state| self.is_well(&state, last_write)) {
             self.api.pause().await;
             let volume = self.volume().await;

@@ -4,7 +4,7 @@ use super::injector::ActiveFaults;
 use super::schedule::{ClusterShape, FaultKind};
 use crate::world::World;
 use shoal_guarantees::{Contact, Node};
-use shoal_model::session::HELD_LEASE;
+use shoal_model::messages::session::HELD_LEASE;
 use shoal_model::{Availability, NodeState};
 use shoal_store::State;
 use shoal_store::consensus::Leadership;

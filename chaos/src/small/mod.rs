@@ -1,5 +1,5 @@
-//! Small schedules: a few operations and faults on a small cluster, judged by the guarantees of
-//! [`shoal_guarantees`].
+//! Small schedules: a few operations and faults on a small cluster, checked against the guarantees
+//! of [`shoal_guarantees`].
 //!
 //! * A [`Schedule`] is plain data. [`draw()`] makes one from a seed, and [`shrink()`] simplifies
 //!   one that fails.

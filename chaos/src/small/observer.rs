@@ -12,8 +12,9 @@ use shoal_guarantees::{
     Behavior, FailureAction, Guarantee, Limits, Mode, Monitor, Node, Observation, Order, Phase,
     Process, Rollout, Service, StopCause, Version, Violation,
 };
+use shoal_model::primitives::fencing;
 use shoal_model::service::UpdateState;
-use shoal_model::{ServiceId, ServiceMode, TaskId, TaskState, fence};
+use shoal_model::{ServiceId, ServiceMode, TaskId, TaskState};
 use shoal_rules::task::in_rotation;
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,7 +122,7 @@ impl ServiceObserver {
             service.parallelism = if both.contains(&0) { 0 } else { both[0].max(both[1]) };
         }
         let heartbeats = scene.state.heartbeats();
-        let fence = self.shape.fenced.then_some(heartbeats.fence_timeout + fence::MARGIN);
+        let fence = self.shape.fenced.then_some(heartbeats.fence_timeout + fencing::MARGIN);
         self.failover_time =
             self.failover_time.max(heartbeats.down_limit).max(fence.unwrap_or_default());
         let seen = Observation {

@@ -1,4 +1,4 @@
-//! Notices what events can wait for.
+//! Detects the conditions that trigger a schedule's events.
 
 use super::contact::Reign;
 use super::schedule::Trigger;

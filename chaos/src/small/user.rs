@@ -11,8 +11,8 @@ use shoal_model::control::Request;
 use shoal_model::control::request::{
     CreateService, RemoveNode, SteerService, Steering, UpdateCluster, UpdateNode, UpdateService,
 };
-use shoal_model::probe::Probe;
 use shoal_model::rpc::ErrorCode;
+use shoal_model::spec::probe::Probe;
 use shoal_model::spec::{FailureAction, Healthcheck, OnPartition, UpdateOrder};
 use shoal_model::{Availability, NodeSpec, Service, ServiceId, ServiceMode, ServiceSpec};
 use shoal_store::State;

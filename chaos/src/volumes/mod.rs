@@ -2,8 +2,8 @@
 //!
 //! Three databases write all the time, while their users move, restore, reset and fail over their
 //! volumes. The leader's side is the real one. The nodes' side has no files: it follows
-//! [`shoal_volumes::orders`], as a real node does, on a disk in memory. The ledger knows what every
-//! write must find there.
+//! [`shoal_volumes::orders`], as a real node does, on a disk in memory. The `catalog` module tracks
+//! what every write must find there.
 
 pub(crate) mod supervisor;
 pub(crate) mod user;

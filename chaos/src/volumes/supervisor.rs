@@ -77,7 +77,7 @@ impl Supervisor {
         tokio::join!(following, self.work(&findings));
     }
 
-    /// Serves a stream on which a holder sends data.
+    /// Serves a stream on which a primary node sends data.
     pub(crate) async fn receive(self, mut stream: RpcStream) {
         let Ok(Some(transfer)) = stream.recv::<Transfer>().await else { return };
         let Some(orders) = self.orders.borrow().clone() else { return };
@@ -212,7 +212,7 @@ impl Supervisor {
 /// guards.
 fn tidy(disk: &mut VolumeDisk, Orders { own, volumes }: &Orders) {
     disk.staged.retain(|operation, staged| {
-        let sealed = staged.is_sealed.then_some(staged.stamp);
+        let sealed = staged.is_sealed.then_some(staged.marker);
         volumes.iter().any(|order| needs_staged(&order.volume, *own, *operation, sealed))
     });
     disk.copies.retain(|id, _| {

@@ -25,10 +25,11 @@ use tokio::time::{sleep, timeout};
 /// The ids of the databases' services follow this one.
 const FIRST_ID: u128 = 3_000_000;
 
-/// How long a holder stays away if its volume does not fail over.
+/// How long a primary node stays away if its volume does not fail over.
 const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
-/// Milliseconds after which an impatient user cancels an operation, or a holder comes back early.
+/// Milliseconds after which an impatient user cancels an operation, or a primary node comes back
+/// early.
 const INTERRUPTION_MS: std::ops::Range<u64> = 0..8_000;
 
 /// While the faults last, one operation in this many is interrupted.
@@ -39,7 +40,7 @@ const INTERRUPTED_ONE_IN: u32 = 5;
 pub(crate) enum Database {
     BackedUp,
     Copied,
-    /// It has copies, and fails over by itself.
+    /// It has copies, and fails over automatically.
     Fenced,
 }
 
@@ -89,7 +90,7 @@ impl Database {
         let mut spec = specs::service(name.clone(), ServiceMode::Replicated { replicas: 1 });
         spec.task.container.mounts.push(specs::volume_mount(name.clone()));
         spec.volumes.insert(name, self.policy());
-        // Both databases with copies may lose their holders at once, which must not cost the
+        // Both databases with copies may lose their primary nodes at once, which must not cost the
         // quorum.
         let managers = (1..=CANDIDATES).filter(|_| self != Self::BackedUp);
         let barred = managers.chain([LEAVER]).map(|node| format!("node.hostname!={}", host(node)));
@@ -169,7 +170,7 @@ impl User {
             let data = Redacted(b"RESTIC_PASSWORD=simulated\n".to_vec());
             self.api.insist(CreateSecret { id: SecretId::from_bits(FIRST_ID), spec, data }).await;
         }
-        self.api.world.with_ledger(|ledger| ledger.add_database(self.database.name()));
+        self.api.world.with_catalog(|catalog| catalog.add_database(self.database.name()));
         let id = ServiceId::from_bits(FIRST_ID + self.database as u128);
         self.api
             .insist(CreateService { id, spec: Box::new(self.database.spec()), is_strict: false })
@@ -191,7 +192,7 @@ impl User {
                 volume.whole_copies().next().is_some() && volume.status.is_failover_armed
             }
         };
-        let has_written = self.api.world.with_ledger(|ledger| ledger.has_written(volume));
+        let has_written = self.api.world.with_catalog(|catalog| catalog.has_written(volume));
         (volume.status.operation.is_none() && is_protected && has_written).then(|| volume.clone())
     }
 
@@ -203,7 +204,7 @@ impl User {
             state.node(volume.node_id)?,
             &state.service_by_name(self.database.name())?.spec.task.placement,
         );
-        let has_written = self.api.world.with_ledger(|ledger| ledger.has_written(volume));
+        let has_written = self.api.world.with_catalog(|catalog| catalog.has_written(volume));
         let has_failed_over = volume.status.unseen_failover.is_some();
         (is_barred && has_failed_over && !has_written).then(|| volume.clone())
     }
@@ -258,8 +259,8 @@ impl User {
         self.replace(volume, DataSource::Backup { repository: repository(), choice }).await;
     }
 
-    /// Takes the holder away until the volume has failed over. The user says that it is off only
-    /// while that is true.
+    /// Takes the primary node offline until the volume has failed over. The user says that it is
+    /// off only while that is true.
     async fn lose_holder(&mut self, volume: &Volume) {
         let world = self.api.world.clone();
         let Some(holder) = world.number_of(volume.node_id) else { return };

@@ -32,7 +32,7 @@ impl VolumeWatch {
         self.writers.clear();
         for (number, machine) in world.machines() {
             for name in machine.engine.written_volumes() {
-                if !world.with_ledger(|ledger| ledger.is_database(&name)) {
+                if !world.with_catalog(|catalog| catalog.is_database(&name)) {
                     continue;
                 }
                 if let Some((other, _)) = self.writers.iter().find(|(_, known)| *known == name) {
@@ -54,7 +54,7 @@ impl VolumeWatch {
         }
         let mut busy = BTreeSet::new();
         for volume in state.volumes().filter(|volume| volume.status.operation.is_some()) {
-            world.with_ledger(|ledger| ledger.note_switch(volume));
+            world.with_catalog(|catalog| catalog.note_switch(volume));
             busy.insert(volume.id);
         }
         self.ended_at.extend(self.busy.difference(&busy).map(|id| (*id, now)));
@@ -79,7 +79,7 @@ impl VolumeWatch {
         for (number, name) in &self.writers {
             let written = world.machine(*number).engine.with_volumes(|disk| {
                 let volume = disk.local.get_mut(name).ok_or("it is gone")?;
-                world.with_ledger(|ledger| ledger.write(name, volume))
+                world.with_catalog(|catalog| catalog.write(name, volume))
             });
             match written {
                 Ok(reached) => reached.into_iter().for_each(|milestone| world.reach(milestone)),
@@ -91,7 +91,7 @@ impl VolumeWatch {
 
 /// Newer data is never overwritten by older.
 pub(crate) fn check_newer_data(world: &World) {
-    let Some(newer) = world.with_ledger(|ledger| ledger.newer.clone()) else { return };
+    let Some(newer) = world.with_catalog(|catalog| catalog.newer.clone()) else { return };
     let is_kept = world.machines().any(|(_, machine)| {
         machine.engine.with_volumes(|disk| disk.contents().any(|data| newer.contains(&data.0)))
     });
@@ -113,11 +113,13 @@ fn outline(world: &World, volume: &Volume) -> String {
     )
 }
 
-/// The volumes whose operation has not ended, or whose former data is not set aside yet.
+/// The volumes whose operation has not ended, or whose former data is not yet kept as a retained
+/// volume.
 pub(crate) fn unwell(state: &State) -> Vec<String> {
     let unsettled = state.volumes().filter(|volume| {
         let status = &volume.status;
-        status.operation.is_some() || status.former.iter().any(|former| former.aside_as.is_none())
+        status.operation.is_some()
+            || status.former.iter().any(|former| former.retained_as.is_none())
     });
     unsettled.map(|volume| format!("volume `{}` is {:?}", volume.name, volume.status)).collect()
 }

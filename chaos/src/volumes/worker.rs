@@ -4,18 +4,18 @@
 use crate::volume_disk::{Content, LocalVolume, Snapshot, Staged, VolumeDisk};
 use crate::world::World;
 use serde::{Deserialize, Serialize};
-use shoal_engine::{Gate, Stamp};
+use shoal_engine::{Gate, GenerationMarker};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{Held, Progress, VolumeOrder, VolumeReport};
 use shoal_model::volume::status::{FormerData, MadeBackup, Serial};
 use shoal_model::volume::{DataSource, Fate, Layout, Operation, Step};
 use shoal_model::{NodeId, OperationId, Volume, VolumeId};
 use shoal_volumes::orders::{
-    Guard, expects, has_copy, is_former_data, is_present_data, newer_copy, next_serial, staging,
-    stamp_of,
+    Guard, expects, has_copy, is_former_data, is_present_data, marker_of, newer_copy, next_serial,
+    staging,
 };
 
-/// Data on its way from a holder to another node.
+/// Data on its way from a primary node to another node.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Transfer {
     pub(super) volume_id: VolumeId,
@@ -80,7 +80,7 @@ impl<'a> Worker<'a> {
             copy_snapshots: Vec::from_iter(
                 self.standby_copy().map(|copy| copy.taken_at.as_nanos()),
             ),
-            rehearsal: None,
+            restore_test: None,
             shortage: None,
             missing_bind: None,
             is_copy_damaged: false,
@@ -95,10 +95,11 @@ impl<'a> Worker<'a> {
     fn newer_copy(&self) -> Option<NodeId> {
         let volume = self.volume();
         let local = self.disk.local.get(&volume.name)?;
-        newer_copy(volume, &local.sent).filter(|_| is_present_data(volume, local.stamp))
+        newer_copy(volume, &local.sent).filter(|_| is_present_data(volume, local.marker))
     }
 
-    /// What a holder that was put back knows of its transfers to the standby with the newer copy.
+    /// What a primary node that was reverted to a snapshot knows of its transfers to the standby
+    /// with the newer copy.
     fn sent_in_doubt(&self) -> Option<Serial> {
         let volume = self.volume();
         let standby = volume.newer_copy().filter(|_| volume.node_id == self.own)?;
@@ -109,27 +110,27 @@ impl<'a> Worker<'a> {
     /// way.
     fn activate(&mut self) -> bool {
         let volume = self.volume();
-        let stamp = stamp_of(volume);
+        let marker = marker_of(volume);
         // The simulated users adopt only data that already has the volume's name, so an adoption
-        // just stamps that data and renames nothing.
+        // just writes a generation marker for that data, and renames nothing.
         if let Some(Operation { source: DataSource::Local(_), step: Step::Activating, .. }) =
             volume.status.operation
             && let Some(local) = self.disk.local.get_mut(&volume.name)
         {
-            local.stamp = Some(stamp);
+            local.marker = Some(marker);
         }
-        let Some((operation, content)) = self.disk.sealed(stamp) else { return true };
-        if !self.set_aside(Stamp { epoch: volume.epoch - 1, ..stamp }) {
+        let Some((operation, content)) = self.disk.sealed(marker) else { return true };
+        if !self.set_aside(GenerationMarker { epoch: volume.epoch - 1, ..marker }) {
             return false;
         }
         self.disk.staged.remove(&operation);
-        self.disk.local.insert(volume.name.clone(), LocalVolume::new(content, Some(stamp)));
+        self.disk.local.insert(volume.name.clone(), LocalVolume::new(content, Some(marker)));
         true
     }
 
-    /// Renames the local volume, which gets `stamp` if it has none. False: it is only closed,
+    /// Renames the local volume, which gets `marker` if it has none. False: it is only closed,
     /// because a container runs on it.
-    fn set_aside(&mut self, stamp: Stamp) -> bool {
+    fn set_aside(&mut self, marker: GenerationMarker) -> bool {
         let name = &self.volume().name;
         let Some(local) = self.disk.local.get_mut(name) else { return true };
         local.gate = Gate::Closed;
@@ -137,31 +138,31 @@ impl<'a> Worker<'a> {
             return false;
         }
         let content = local.content;
-        let stamp = local.stamp.unwrap_or(stamp);
+        let marker = local.marker.unwrap_or(marker);
         self.disk.local.remove(name);
-        self.disk.keep_aside(name, content, stamp);
+        self.disk.keep_aside(name, content, marker);
         true
     }
 
-    /// Stamps, guards and backs up the data, if the node has it.
+    /// If the node has the data: writes its generation marker, guards it and backs it up.
     fn hold(&mut self) -> Option<Held> {
         let volume = self.volume();
         let is_behind = self.newer_copy().is_some();
         let local = self.disk.local.get_mut(&volume.name)?;
-        if is_behind || !is_present_data(volume, local.stamp) {
+        if is_behind || !is_present_data(volume, local.marker) {
             local.gate = Gate::Closed;
             return None;
         }
         let guard = Guard::of(self.order);
-        local.stamp = Some(stamp_of(volume));
+        local.marker = Some(marker_of(volume));
         local.gate = guard.gate();
         local.has_copies = guard.has_copies;
         local.is_confirmed |= guard.has_copies;
         let wanted = volume.status.backups.wanted;
         let backup = wanted.filter(|_| self.order.backup_credentials.is_some()).map(|id| {
             let snapshot = format!("{:032x}", id.bits());
-            self.world.with_ledger(|ledger| {
-                ledger.backups.entry(snapshot.clone()).or_insert(local.content);
+            self.world.with_catalog(|catalog| {
+                catalog.backups.entry(snapshot.clone()).or_insert(local.content);
             });
             (id, Ok(MadeBackup { snapshot, size_bytes: 1 << 10, ..MadeBackup::default() }))
         });
@@ -173,22 +174,22 @@ impl<'a> Worker<'a> {
     /// that is done.
     fn settle(&mut self, former: &FormerData) -> Option<(u64, Option<String>)> {
         let volume = self.volume();
-        let stamp = Stamp { volume_id: volume.id, epoch: former.epoch };
+        let marker = GenerationMarker { volume_id: volume.id, epoch: former.epoch };
         let local = self.disk.local.get(&volume.name);
-        let has_name = local.is_some_and(|local| is_former_data(volume, former, local.stamp));
-        if let Some((operation, content)) = self.disk.sealed(stamp) {
+        let has_name = local.is_some_and(|local| is_former_data(volume, former, local.marker));
+        if let Some((operation, content)) = self.disk.sealed(marker) {
             self.disk.staged.remove(&operation);
-            self.disk.keep_aside(&volume.name, content, stamp);
+            self.disk.keep_aside(&volume.name, content, marker);
         } else if former.copy_snapshot.is_some() {
             if let (Some(copy), None) =
-                (self.disk.copies.get(&volume.id).copied(), &former.aside_as)
+                (self.disk.copies.get(&volume.id).copied(), &former.retained_as)
             {
-                self.disk.keep_aside(&volume.name, copy.content, stamp);
+                self.disk.keep_aside(&volume.name, copy.content, marker);
             }
-        } else if has_name && !self.set_aside(stamp) {
+        } else if has_name && !self.set_aside(marker) {
             return None;
         }
-        let mut aside = self.disk.find_aside(stamp);
+        let mut aside = self.disk.find_aside(marker);
         if let Some(name) = aside.take_if(|_| former.fate == Fate::Discard) {
             self.disk.local.remove(&name);
         }
@@ -208,7 +209,7 @@ impl<'a> Worker<'a> {
             DataSource::Backup { choice, .. } => {
                 self.order.restore_credentials.as_ref()?;
                 let id = choice.snapshot.as_ref()?;
-                self.world.with_ledger(|ledger| ledger.backups.get(id).copied())
+                self.world.with_catalog(|catalog| catalog.backups.get(id).copied())
             }
             DataSource::Empty => Some(Content::EMPTY),
         };
@@ -220,15 +221,17 @@ impl<'a> Worker<'a> {
     }
 
     fn put_staged(&mut self, operation: OperationId, content: Content, is_sealed: bool) {
-        let stamp = Stamp { volume_id: self.volume().id, epoch: self.volume().next_epoch() };
-        self.disk.stage(operation, Staged { content, stamp, is_sealed });
+        let marker =
+            GenerationMarker { volume_id: self.volume().id, epoch: self.volume().next_epoch() };
+        self.disk.stage(operation, Staged { content, marker, is_sealed });
     }
 
-    /// What the holder sends now, and to whom. It offers a move's data until the order changes.
+    /// What the primary node sends now, and to whom. It offers a move's data until the order
+    /// changes.
     pub(super) fn transfers(&self, are_copies_due: bool) -> Vec<(NodeId, Transfer)> {
         let volume = self.volume();
         let local = self.disk.local.get(&volume.name);
-        let content = match local.filter(|local| local.stamp == Some(stamp_of(volume))) {
+        let content = match local.filter(|local| local.marker == Some(marker_of(volume))) {
             _ if volume.node_id != self.own || volume.status.doubt.is_some() => return Vec::new(),
             Some(local) => local.content,
             // A new volume gets its layout by a move to its own node, before it has any data.
@@ -275,8 +278,8 @@ impl<'a> Worker<'a> {
         Some(transfer)
     }
 
-    /// Takes data from the holder, if the node's own order agrees. Transfers may overtake each
-    /// other.
+    /// Takes data from the primary node, if the node's own order agrees. Transfers may overtake
+    /// each other.
     pub(super) fn receive(&mut self, transfer: Transfer) {
         let volume = self.volume();
         if transfer.epoch != volume.epoch || !expects(self.order, self.own, transfer.method()) {

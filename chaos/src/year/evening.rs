@@ -3,8 +3,8 @@
 use super::shop::{SHOP, WEB_REPLICAS};
 use crate::world::World;
 use shoal_model::access::CredentialKind;
-use shoal_model::condition::Severity;
-use shoal_model::schedule::RunState;
+use shoal_model::monitoring::condition::Severity;
+use shoal_model::primitives::schedule::RunState;
 use shoal_model::stack::DeploymentState;
 use shoal_model::{NodeState, Timestamp};
 use shoal_store::consensus::WallClock as _;

@@ -6,7 +6,7 @@ use shoal_store::snapshot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// Histories fill, and the first tokens are forgotten, within this time. Nothing is judged before
+/// Histories fill, and the first tokens are forgotten, within this time. Nothing is checked before
 /// it has passed.
 const WARM_UP_DAYS: usize = 40;
 

@@ -6,7 +6,7 @@
 //! sees only the stretches, which add up to about four hours.
 //!
 //! `shop` has the stacks, `day` the pace, and `team` what people do each day. `evening` has what
-//! must hold when a day ends, and `growth` measures and judges the sizes. `wrong_clocks` is a short
+//! must hold when a day ends, and `growth` measures and checks the sizes. `wrong_clocks` is a short
 //! run of the same shop, with clocks that jump.
 
 mod day;
@@ -73,8 +73,8 @@ fn run<F: Future<Output = turmoil::Result> + 'static>(
     trace: Trace,
     life: impl FnOnce(World) -> F,
 ) -> Result<Vec<String>, Failure> {
-    let folder = data_roots(seed)?;
-    let world = World::new(seed, trace, folder.path());
+    let directory = data_roots(seed)?;
+    let world = World::new(seed, trace, directory.path());
     // Every wait of a day has a limit of its own.
     let mut sim = network(seed, STEP, DAY * 365);
     for number in 1..=NODES {

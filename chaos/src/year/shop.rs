@@ -3,14 +3,14 @@
 use crate::specs;
 use crate::volumes::user::Database;
 use shoal_model::cluster::Redacted;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::network::NetworkAttachment;
+use shoal_model::primitives::schedule::{Overlap, Schedule};
+use shoal_model::primitives::zone::Zone;
 use shoal_model::route::RouteTls;
-use shoal_model::schedule::{Overlap, Schedule};
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
 use shoal_model::spec::{Job, UpdateOrder};
 use shoal_model::stack::{Content, Item, SecretData, StackNetwork, StackSecret, StackService};
-use shoal_model::zone::Zone;
 use shoal_model::{Labels, NetworkId, NetworkSpec, SecretId, ServiceMode, ServiceSpec};
 
 pub(super) const SHOP: &str = "shop";

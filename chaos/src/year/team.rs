@@ -8,14 +8,14 @@ use crate::world::World;
 use shoal_model::access::{
     CredentialDigest, CredentialKind, Grant, IdentityKind, NewCredential, Role,
 };
-use shoal_model::alert::SilenceSpec;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::Request;
 use shoal_model::control::request::{
     AddSilence, CreateIdentity, CreateJoinToken, DeployStack, InviteAgain, RedeemInvitation,
     UpdateCluster,
 };
-use shoal_model::id::SilenceId;
+use shoal_model::monitoring::alert::SilenceSpec;
+use shoal_model::primitives::id::SilenceId;
 use shoal_model::stack::{DeployOptions, Item};
 use shoal_model::{Cluster, DeploymentId, IdentityId, NodeRole, NodeState};
 use shoal_store::State;
@@ -47,7 +47,7 @@ impl Team {
         if day % 90 == 5 {
             self.rotate_keys().await;
         }
-        // Every node must renew its certificate by itself several times between two new roots.
+        // Every node must renew its certificate automatically several times between two new roots.
         if day % 300 == 10 {
             self.update_cluster(|request| request.spec.force_rotate += 1).await;
         }

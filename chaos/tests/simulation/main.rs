@@ -76,7 +76,7 @@ fn one_schedule() {
     print!("{schedule}");
     let report = run_schedule(schedule.clone());
     println!("{report}");
-    assert_eq!(schedules::judge(&schedule, &report), None);
+    assert_eq!(schedules::evaluate(&schedule, &report), None);
 }
 
 #[test]
@@ -126,7 +126,8 @@ mod ci {
 
     #[test]
     fn clones_and_disks_that_go_back_make_no_second_writer_and_lose_no_newer_data() {
-        // With this seed, a task started on data that a node had from an earlier time as holder.
+        // With this seed, a task started on data that a node had from an earlier period as the
+        // primary node.
         let seed = number("SHOAL_SEED").unwrap_or(1_798_863_216_744);
         run(move |trace| simulate_console(seed, trace));
     }

@@ -118,7 +118,7 @@ pub(crate) fn shrink_and_save(schedule: Schedule, breach: &Breach) {
 
 /// How the report differs from what the schedule expects. One that expects a violation may have
 /// known ones besides.
-pub(crate) fn judge(schedule: &Schedule, report: &Report) -> Option<String> {
+pub(crate) fn evaluate(schedule: &Schedule, report: &Report) -> Option<String> {
     let is_saved_to_pass = !schedule.about.is_empty() && schedule.violates.is_empty();
     let is_expected =
         |it: &&Breach| schedule.violates.contains(&it.rule) || (it.is_known && !is_saved_to_pass);
@@ -148,7 +148,7 @@ pub(crate) fn check_saved() {
             report = run(&schedule);
         }
         println!("{} with seed {}: {report}", path.display(), schedule.seed);
-        let problem = judge(&schedule, &report);
+        let problem = evaluate(&schedule, &report);
         problems.lock().extend(problem.map(|problem| format!("{}: {problem}", path.display())));
     });
     let problems = problems.into_inner();

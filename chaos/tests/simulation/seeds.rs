@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 use std::process::Command;
 use std::thread;
 
-/// The processor time after which a run counts as stuck in a loop. A sound run takes under a tenth
+/// The CPU time after which a run counts as stuck in a loop. A sound run takes under a tenth
 /// of it.
 const CPU_SECONDS_MAX: u32 = 900;
 

@@ -1,4 +1,4 @@
-//! Takes out of a project's files what differs between two checkouts of one commit.
+//! Normalizes a project's files, by removing what differs between two checkouts of one commit.
 
 use shoal_tree::{Kind, path_of};
 use std::collections::BTreeSet;
@@ -10,19 +10,19 @@ use std::sync::Arc;
 /// What git knows about the files around a Compose file. Without git, no file is tracked.
 #[derive(Debug, Default)]
 pub(crate) struct Checkout {
-    /// The real paths of the tracked files, and of the folders above them.
+    /// The real paths of the tracked files, and of the directories above them.
     tracked: BTreeSet<PathBuf>,
     /// The mode that a new file gets here, as the Compose file shows.
     usual_mode: u32,
 }
 
 impl Checkout {
-    /// `folder` is the real path of the folder that has `compose_file`.
-    pub(crate) fn of(folder: &Path, compose_file: &Path) -> Self {
-        let listing = git(folder, &["ls-files", "-z", "--recurse-submodules", "--", ":/"]);
+    /// `directory` is the real path of the directory that contains `compose_file`.
+    pub(crate) fn of(directory: &Path, compose_file: &Path) -> Self {
+        let listing = git(directory, &["ls-files", "-z", "--recurse-submodules", "--", ":/"]);
         let mut tracked = BTreeSet::new();
         for name in listing.split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
-            let path = shoal_tree::normal(&folder.join(path_of(name)));
+            let path = shoal_tree::normal(&directory.join(path_of(name)));
             tracked.extend(path.ancestors().map(Path::to_owned));
         }
         let file = compose_file.metadata().ok().filter(std::fs::Metadata::is_file);
@@ -39,7 +39,7 @@ impl Checkout {
         let own = match kind {
             // Only macOS gives a link a mode of its own.
             Kind::Symlink => return 0o777,
-            // Folders inherit the setgid bit.
+            // Directories inherit the setgid bit.
             Kind::Directory => mode & !0o2000,
             _ => mode,
         };
@@ -103,7 +103,8 @@ impl ContextFilter {
 
 /// Whether the path is git's or the Finder's, and no part of a commit.
 pub(crate) fn is_bookkeeping(path: &Path) -> bool {
-    path.iter().any(|part| shoal_model::project_files::LEFT_OUT.iter().any(|name| part == *name))
+    path.iter()
+        .any(|part| shoal_model::storage::uploaded_mount::LEFT_OUT.iter().any(|name| part == *name))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use crate::program::{has_server, with_own_hints};
 use hyper::StatusCode;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_wire::v1::{ErrorCode, NO_SUCH_ROUTE};
 use std::process::ExitCode;
 

@@ -1,10 +1,10 @@
-//! Keeps what other people have written from giving commands to the user's terminal.
+//! Escapes control sequences in untrusted text, so that it can't control the user's terminal.
 //!
 //! A message may quote a deployer's label, a registry's answer or a task's log. So that no message
 //! is overlooked, the macros here replace those of the standard library in this whole crate. Code
 //! that moves the cursor on purpose calls `std::eprint!`.
 
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use std::io::IsTerminal as _;
 
 /// Like [`std::eprint!`], but a terminal gets control characters in a visible form.

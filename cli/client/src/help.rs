@@ -7,7 +7,7 @@ use clap::Command;
 pub(crate) const FIRST_SCREEN: &str = "\
 Usage: shoal [--target NAME | --context NAME] COMMAND
 
-Your application, in the folder of its Compose file:
+Your application, in the directory of its Compose file:
   deploy     Build it, release it, and wait until it runs
   rollback   Go back to the release before
   logs       Show its logs, or those of one service: logs -f web
@@ -22,8 +22,8 @@ Your cluster:
   ui         Open the dashboard
   machine    Set up, upgrade and reboot servers: machine init root@HOST
   node       List the servers, and move work off them: node ls, node drain
-  alert      Be told when something goes wrong: alert add URL
-  user       Invite colleagues, and log in
+  alert      Get alerts when something goes wrong: alert add URL
+  user       Invite users, and log in
   token      Let a CI job deploy
   context    List your clusters, and choose one
 

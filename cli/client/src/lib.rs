@@ -15,7 +15,7 @@
 //! * `commands::scope` says whether a command is about one machine or about the cluster. For the
 //!   cluster, `connection::managers` finds a manager that answers, among those that
 //!   `connection::roster` has stored.
-//! * `commands::folder` gives a command the stack and the cluster of the working directory.
+//! * `commands::directory` gives a command the stack and the cluster of the working directory.
 //! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a
 //!   release is called.
 //! * `masking` keeps the values of a stack's variables out of the output.
@@ -167,13 +167,13 @@ fn any_flags(daemon: clap::Command) -> clap::Command {
 
 async fn client_main(mut cli: Cli, server: Option<Server>, page: PageFiles) -> Result<()> {
     connection::config::choose_dir(cli.flags.config.as_deref());
-    let folder = commands::folder::enter(&mut cli)?;
+    let directory = commands::directory::enter(&mut cli)?;
     match cli.command {
         Command::Doctor(args) => {
             doctor::run(&cli.flags, args, server.map(|server| server.examine)).await
         }
         Command::Machine(command) => machine::dispatch(&cli.flags, command).await,
         Command::Ui(args) => ui::run(&cli.flags, args, page).await,
-        _ => commands::dispatch(cli, &folder).await,
+        _ => commands::dispatch(cli, &directory).await,
     }
 }

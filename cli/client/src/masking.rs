@@ -84,7 +84,7 @@ pub(crate) fn change(change: &Change) -> Change {
 }
 
 impl Mask {
-    /// `new` are the fillings of a version that the cluster does not have yet.
+    /// `new` are the interpolations of a version that the cluster does not have yet.
     pub(crate) fn new(stack: &str, stored: &StackVariables, new: &[Filling]) -> Self {
         let is_recorded = stored.current.is_some();
         let mut mask = Self { stack: stack.to_owned(), is_recorded, ..Self::default() };

@@ -1,4 +1,4 @@
-//! What a daemon says about its place in a cluster.
+//! What a daemon reports about its membership in a cluster.
 
 use crate::client::Client;
 use crate::error::Result;

@@ -1,6 +1,6 @@
 //! Files that the client reads from a checked-out repository on its own initiative.
 //!
-//! A stranger's repository can link `Dockerfile` to `/proc/self/environ` or to a key, and the first
+//! An untrusted repository can link `Dockerfile` to `/proc/self/environ` or to a key, and the first
 //! error would print it.
 
 use shoal_tree::normal;

@@ -1,5 +1,5 @@
-//! Where the client ends: the commands that only a Linux server runs, and what their code borrows
-//! from the client.
+//! The interface to the commands that only a Linux server runs, and the parts of the client that
+//! their code uses.
 //!
 //! The client defines their flags, so that its help is the same everywhere. `cli` and `cli/host`
 //! carry them out.
@@ -55,7 +55,7 @@ pub enum ServerCommand {
     Streams {
         socket: PathBuf,
     },
-    /// The holder of a listening socket between two daemons.
+    /// Keeps a listening socket open while the daemon restarts.
     SocketKeeper {
         socket: PathBuf,
         inode: u64,

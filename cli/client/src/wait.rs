@@ -162,7 +162,9 @@ pub(crate) fn goes_on(error: CliError, command: &str) -> CliError {
     if !is_retryable(&error, true) {
         return error;
     }
-    CliError::Refused(format!("{error}\nWhat has begun goes on: see `{command}`"))
+    CliError::Refused(format!(
+        "{error}\nThe operation continues in the background: see `{command}`"
+    ))
 }
 
 /// Whether the same request may succeed later: the leader is changing, or the daemon is restarting.
@@ -211,9 +213,9 @@ mod tests {
     #[test]
     fn a_lost_daemon_is_not_taken_for_a_failed_change() {
         let lost = goes_on(CliError::Protocol(String::new()), "shoal svc ps web");
-        assert!(lost.to_string().ends_with("goes on: see `shoal svc ps web`"));
-        let refused = goes_on(CliError::refused("no room"), "shoal svc ps web");
-        assert!(!refused.to_string().contains("goes on"));
+        assert!(lost.to_string().ends_with("background: see `shoal svc ps web`"));
+        let refused = goes_on(CliError::refused("no space"), "shoal svc ps web");
+        assert!(!refused.to_string().contains("continues"));
     }
 
     #[tokio::test]

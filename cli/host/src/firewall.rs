@@ -1,12 +1,12 @@
 //! Opens the ports of the cluster in the host's firewall for `install`, and closes them for
 //! `uninstall`.
 //!
-//! The rules are made with the firewall's own means, so its administrator sees them and can narrow
+//! The rules are added with the firewall's own tools, so its administrator can see and restrict
 //! them. All are marked with the name `shoal`, and no other rule is ever removed.
 
 use shoal_atomic_file::Durability;
 use shoal_client::server::{CliError, Result};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_overlay_net::Transport;
 use shoal_overlay_net::local::firewall::{ChainName, Firewall, ListenPort, NFTABLES_CONF, Program};
 use std::fmt;

@@ -10,8 +10,8 @@
 //!
 //! # What it never does
 //!
-//! It asks no daemon. It depends on neither the engine nor the manager, so a change in them does
-//! not compile it again.
+//! It never contacts a daemon. It depends on neither the engine nor the manager, so changing them
+//! does not recompile this crate.
 //!
 //! # Invariants
 //!

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::signal::unix::{SignalKind, signal};
 
 fn failed(error: &(dyn std::error::Error + 'static)) -> CliError {
-    CliError::NotConverged(shoal_model::error::chain(error))
+    CliError::NotConverged(shoal_model::primitives::error::chain(error))
 }
 
 fn own_program() -> Result<PathBuf> {

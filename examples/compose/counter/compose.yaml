@@ -1,4 +1,4 @@
-# A visitor counter: nginx in front of an application that can be scaled, and Redis where only the application gets to it.
+# A page view counter: nginx in front of an application that can be scaled, and Redis on a network that only the application can reach.
 services:
   proxy:
     image: example/nginx

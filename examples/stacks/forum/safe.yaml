@@ -3,7 +3,7 @@
 volumes:
   data:
     x-backup:
-      # A folder on the volume's node. For real use name a bucket, s3:HOST/BUCKET, and add its keys to the secret.
+      # A directory on the volume's node. In production, specify a bucket, s3:HOST/BUCKET, and add its keys to the secret.
       to: ${BACKUP_TO:-/var/backups/forum}
       schedule: "@hourly"
       keep_hourly: 24

@@ -102,7 +102,7 @@ pub fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u64> {
                 contents.packets.send(PacketType::PacketReq, Packet { id, ..Packet::default() })?;
                 contents
                     .asked
-                    .insert(id, RequestedFile { room: next.size, ..RequestedFile::default() });
+                    .insert(id, RequestedFile { space: next.size, ..RequestedFile::default() });
             }
             ahead_bytes += next.size;
             ahead.push_back((next, id));
@@ -130,7 +130,7 @@ struct RequestedFile {
     waiting: bytes::BytesMut,
     /// Bytes that are still to come. If the file has grown since it was listed, the extra bytes are
     /// left out.
-    room: u64,
+    space: u64,
     ended: bool,
 }
 
@@ -143,7 +143,7 @@ struct Content<'a> {
 impl Read for Content<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while let Some(own) = self.all.asked.get_mut(&self.id) {
-            if !own.waiting.is_empty() || own.room == 0 {
+            if !own.waiting.is_empty() || own.space == 0 {
                 let count = own.waiting.len().min(buffer.len());
                 own.waiting.copy_to_slice(&mut buffer[..count]);
                 return Ok(count);
@@ -159,9 +159,9 @@ impl Read for Content<'_> {
                 && packet.kind() == PacketType::PacketData
             {
                 let data = packet.data;
-                let count = file.room.min(data.len() as u64);
+                let count = file.space.min(data.len() as u64);
                 file.waiting.extend_from_slice(&data[..count as usize]);
-                (file.room, file.ended) = (file.room - count, data.is_empty());
+                (file.space, file.ended) = (file.space - count, data.is_empty());
             }
         }
         Ok(0)

@@ -5,7 +5,7 @@ use crate::grpc::{Channel, Result, Status, code};
 use crate::names::{LAYOUT_HEADER, PIECE_BYTES, READ_BLOB, TOP, WRITE_BLOB, random_id};
 use crate::proto::content::{ReadRequest, ReadResponse, WriteAction, WriteRequest};
 use bytes::Bytes;
-use shoal_model::digest::Digest;
+use shoal_model::image::digest::Digest;
 use std::io;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;

@@ -149,7 +149,7 @@ pub mod policy {
         pub decision: Option<Decision>,
     }
 
-    /// The client's verdict.
+    /// The client's decision.
     #[derive(Clone, PartialEq, prost::Message)]
     pub struct Decision {
         /// A [`PolicyAction`]. It has no getter, since that would turn an unknown action into

@@ -81,8 +81,8 @@ impl<'a> Assigned<'a> {
         match self.add(target, alias, &shared) {
             None => Ok(()),
             Some(other) => Err(node.error(format!(
-                "`{alias}` would lead to both `{target}` and `{other}`, since a whole network sees \
-                 an alias: choose another, or separate the networks"
+                "`{alias}` would resolve to both `{target}` and `{other}`, since an alias is \
+                 visible in the whole network: choose another, or separate the networks"
             ))),
         }
     }

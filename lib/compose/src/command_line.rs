@@ -8,7 +8,7 @@ use shoal_model::stack::Dialect;
 /// The words of a list, or of a line.
 pub(crate) fn words(node: &Node, dialect: Dialect) -> Result<Vec<String>> {
     let Some(line) = node.as_text() else { return read::texts(node) };
-    let split = shoal_model::command_line::split(line, dialect);
+    let split = shoal_model::stack::command_line::split(line, dialect);
     let (words, operator) = split.ok_or_else(|| node.error("a quote is never closed"))?;
     if let Some(operator) = operator {
         node.warn(format!(

@@ -6,10 +6,10 @@ use crate::fields::{Fields, each};
 use crate::node::{Files, Node, unreadable};
 use crate::read;
 use crate::report::suggestion;
-use shoal_model::container::{Capability, is_host_address};
-use shoal_model::device::Device;
+use shoal_model::service::template;
+use shoal_model::spec::container::{Capability, is_host_address};
+use shoal_model::spec::device::Device;
 use shoal_model::stack::Dialect;
-use shoal_model::template;
 use shoal_wire::docker::health::HealthConfig;
 use shoal_wire::docker::task_spec::{ContainerSpec, DnsConfig, Privileges};
 use shoal_wire::docker::value::Ulimit;
@@ -179,7 +179,7 @@ fn secure(privileges: &mut Privileges, node: &Node, files: &Files<'_>) -> Result
         }
         ("apparmor", "docker-default") => "apparmor=default".to_owned(),
         ("label", label) if label != "disable" => {
-            node.disregard("Shoal sets no labels of SELinux");
+            node.disregard("Shoal does not set SELinux labels");
             return Ok(());
         }
         ("systempaths" | "writable-cgroups", _) => {

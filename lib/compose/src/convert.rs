@@ -1,6 +1,6 @@
-//! From the merged files to a stack. In Swarm's dialect, the specs are those that
-//! `docker stack deploy` makes of the same file, so that either client can take over from the other
-//! without replacing a task. Compose's dialect adds settings where the file is silent.
+//! Converts the merged files to a stack. With Swarm's defaults, the specs are those that `docker
+//! stack deploy` creates from the same file, so that either client can take over from the other
+//! without replacing a task. Compose's defaults add settings that the file omits.
 
 use crate::aliases::{self, Aliases};
 use crate::error::{Error, Result};
@@ -16,7 +16,7 @@ use crate::{
     build, container, deploy, extensions, host_paths, keys, label_keys, lifecycle, networks,
     placement, project_paths, read, routes, targets, together,
 };
-use shoal_model::reference::check_name_or_id;
+use shoal_model::image::reference::check_name_or_id;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::Dialect;
 use shoal_model::volume::policy::SECRET_DEFAULT;
@@ -33,7 +33,7 @@ const SERVICES_MAX: usize = 1_000;
 
 /// Keys of a service that have no effect here, and why.
 const DISREGARDED: &[(&str, &str)] = &[
-    ("external_links", "what shares a network with the service is reached by its own name"),
+    ("external_links", "a service on a shared network is reachable by its own name"),
     ("mac_address", "each task gets its own address"),
     ("device_cgroup_rules", "name each device under `devices`"),
     (
@@ -46,7 +46,8 @@ const DISREGARDED: &[(&str, &str)] = &[
     ("annotations models pull_refresh_after", "services have no such setting"),
 ];
 
-/// Keys of a service without which it would have other data, and the way out.
+/// Unsupported service keys that can't be ignored, because the service would get different data,
+/// each with a suggested fix.
 const REFUSED: &[(&str, &str)] = &[
     ("volumes_from", "name a volume, and mount it in both services"),
     ("provider", "there are no plugins: run the service from an image"),
@@ -68,7 +69,7 @@ pub fn convert(
     basis: &StackBasis,
     with_data: bool,
 ) -> Result<Stack> {
-    project.report.verdict(stack(project, Namespace(name), basis, with_data))
+    project.report.outcome(stack(project, Namespace(name), basis, with_data))
 }
 
 fn stack(
@@ -385,9 +386,9 @@ impl Context<'_> {
             if !used.contains(key) && (others.contains(key) || spec.is_none()) {
                 continue;
             }
-            let Project { ledger, files, .. } = self.project;
+            let Project { sources, files, .. } = self.project;
             let lacks_inputs =
-                || kind == SecretKind::Secret && declared.lacks_inputs(ledger, files);
+                || kind == SecretKind::Secret && declared.lacks_inputs(sources, files);
             let is_read = || self.with_data && !declared.keeps_data() && !lacks_inputs();
             if let Some(spec) = spec.as_mut().filter(|_| is_read()) {
                 let data = self.data(kind, declared);
@@ -475,7 +476,7 @@ fn condition(node: &Node) -> Result<Condition> {
 
 fn pull(node: &Node, has_build: bool) -> Result<Pull> {
     let taken_as = |pull, word: &str| {
-        node.warn(format!("`{}` is taken as `{word}`", node.as_text().unwrap_or_default()));
+        node.warn(format!("`{}` is interpreted as `{word}`", node.as_text().unwrap_or_default()));
         Ok(pull)
     };
     match node.text()? {

@@ -77,7 +77,7 @@ pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
             schedule: schedule.map(|schedule| schedule.times),
             autoscale: either(deploy.take("x-autoscale"), service.take("x-autoscale"), autoscale)
                 .unwrap_or_default(),
-            judge: either(deploy.take("x-judge"), service.take("x-judge"), judge)
+            judge: either(deploy.take("x-judge"), service.take("x-judge"), evaluate)
                 .unwrap_or_default(),
             promote_after_ms: either(
                 deploy.take("x-promote-after"),
@@ -153,7 +153,7 @@ fn autoscale(node: &Node) -> Result<Autoscale> {
     }
 }
 
-fn judge(node: &Node) -> Result<Judge> {
+fn evaluate(node: &Node) -> Result<Judge> {
     match node.text()? {
         "on" | "true" => Ok(Judge::On),
         "off" | "false" => Ok(Judge::Off),

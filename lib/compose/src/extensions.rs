@@ -7,7 +7,7 @@
 use crate::keys::{self, Key};
 use crate::node::Node;
 
-/// The top-level key that chooses between Compose's dialect and Swarm's.
+/// The top-level key that selects the compatibility mode: Compose's defaults or Swarm's.
 pub(crate) const DIALECT: &str = "x-dialect";
 pub(crate) const PATHS: &str = "x-paths";
 const ROUTES: &str = "x-routes";
@@ -56,7 +56,10 @@ const GUESSES: [(&str, &str); 19] = [
         "autoscaling is `x-autoscale`, under a service",
     ),
     ("replica", "use `deploy.replicas`, or `x-autoscale`"),
-    ("follow autoupdate watchtower", "a service follows its image's tag with `x-follow-image`"),
+    (
+        "follow autoupdate watchtower",
+        "automatic image updates are `x-follow-image`, under a service",
+    ),
     (
         "near apart affinity antiaffinity colocate spread placement rebalance",
         "use `x-near`, `x-apart`, `x-rebalance` or `deploy.placement`, under a service",
@@ -67,7 +70,8 @@ const GUESSES: [(&str, &str); 19] = [
     ),
     (
         "canary promote",
-        "a canary is asked for with `shoal deploy --canary`, and `x-promote-after` ends it",
+        "start a canary with `shoal deploy --canary`, and `x-promote-after` promotes it \
+         automatically",
     ),
     (
         "update rollback rollout strategy deadline",
@@ -78,7 +82,7 @@ const GUESSES: [(&str, &str); 19] = [
         "use `deploy.resources`, or `x-on-partition`, `x-down-limit` or `x-cloud-metadata`",
     ),
     ("secret", "a secret becomes a variable with `x-secret-env`, under a service"),
-    ("drain", "open requests get their time from `x-drain-timeout`, under a service"),
+    ("drain", "connection draining is `x-drain-timeout`, under a service"),
     ("shoal", "Shoal's keys have no prefix but `x-`, such as `x-routes` and `x-schedule`"),
 ];
 

@@ -1,4 +1,5 @@
-//! A text that remembers which variables went into it, and where each of them came from.
+//! A string that records which variables were interpolated into it, and where each of them came
+//! from.
 
 use shoal_wire::v1::variables::{SecretPiece, VariableKey};
 use std::collections::BTreeMap;

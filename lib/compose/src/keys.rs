@@ -38,41 +38,74 @@ pub(crate) enum Shape {
 pub(crate) const TARGETS: &str = "x-targets";
 
 pub(crate) const TOP: &[Key] = &[
-    key("x-dialect", Words(words::<Dialect>), "Whose meaning counts where the file is silent."),
-    key("x-paths", Named(&Words(|| PATH_KINDS.to_vec())), "What each relative bind becomes."),
+    key(
+        "x-dialect",
+        Words(words::<Dialect>),
+        "The compatibility mode: whether Compose's or Swarm's defaults apply to omitted settings.",
+    ),
+    key(
+        "x-paths",
+        Named(&Words(|| PATH_KINDS.to_vec())),
+        "Whether each relative bind mount is uploaded, stored in a volume, or a path on the \
+         server.",
+    ),
     key(TARGETS, Named(&Object(TARGET)), "Where the project runs, such as production and staging."),
 ];
 
 const TARGET: &[Key] = &[
-    key("cluster", Value, "The name of one of your contexts, or the host that it leads to."),
+    key("cluster", Value, "The name of one of your contexts, or the host that it points to."),
     key("stack", Value, "The name of the stack. The default is that of the project."),
     key("env_file", Value, "The file to read variables from instead of .env."),
-    key("default", Flag, "Whether commands go here without --target."),
+    key("default", Flag, "Whether this target is used when --target is not given."),
 ];
 
 pub(crate) const SERVICE: &[Key] = &[
-    key("x-apart", List(&Value), "The services that its tasks never share a node with."),
-    key("x-near", List(&Value), "The services that each task runs near."),
-    key("x-rebalance", Words(words::<Rebalance>), "Whether tasks are levelled over the nodes."),
+    key(
+        "x-apart",
+        List(&Value),
+        "Anti-affinity: the services that its tasks never share a node with.",
+    ),
+    key("x-near", List(&Value), "Affinity: the services that each task must run near."),
+    key("x-rebalance", Words(words::<Rebalance>), "Whether tasks are rebalanced across the nodes."),
     key("x-rebalance-after", Value, "How long a node must be stable before tasks move to it."),
     key("x-replica-group", Either(&[Value, Flag]), "The name of its replica group, or false."),
-    key("x-routes", List(&Settings("host", route)), "Host names that lead here, with HTTPS."),
+    key(
+        "x-routes",
+        List(&Settings("host", route)),
+        "Host names that are routed to this service, with HTTPS.",
+    ),
     key("x-secret-env", Either(&[Named(&Value), List(&Value)]), "Variables from secrets."),
-    key("x-together", Words(words::<Together>), "With which tasks of the stack it shares a node."),
+    key(
+        "x-together",
+        Words(words::<Together>),
+        "Co-location: which tasks of the stack it shares a node with.",
+    ),
 ];
 
 /// The keys of a service that may also stand under its `deploy`.
 pub(crate) const DEPLOY: &[Key] = &[
     key("x-autoscale", Settings("replicas", || listed(autoscale::KEYS)), "Scales with the load."),
-    key("x-drain-timeout", Value, "How long a task that is to stop may finish its requests."),
-    key("x-follow-image", Value, "The time between two looks at the tag of the image."),
-    key("x-judge", Either(&[Words(words::<Judge>), Flag]), "Whether failing requests roll back."),
-    key("x-promote-after", Value, "The time after which a good canary is promoted."),
-    key("x-schedule", Either(&[Value, Object(SCHEDULE)]), "Makes it a job with these times."),
+    key(
+        "x-drain-timeout",
+        Value,
+        "Connection draining: how long a stopping task may take to finish its requests.",
+    ),
+    key("x-follow-image", Value, "Automatic image updates: how often to check the image's tag."),
+    key(
+        "x-judge",
+        Either(&[Words(words::<Judge>), Flag]),
+        "Release analysis: whether failing requests roll a release back.",
+    ),
+    key("x-promote-after", Value, "The time after which a healthy canary is promoted."),
+    key(
+        "x-schedule",
+        Either(&[Value, Object(SCHEDULE)]),
+        "Runs the service as a job on this schedule.",
+    ),
 ];
 
 const SCHEDULE: &[Key] = &[
-    key("cron", Value, "Five fields of cron, @daily or @every 90s."),
+    key("cron", Value, "A five-field cron expression, @daily or @every 90s."),
     key("time_zone", Value, "Such as Europe/Berlin. The default is UTC."),
     key("overlap", Words(words::<Overlap>), "What happens if the last run has not ended."),
 ];
@@ -80,13 +113,21 @@ const SCHEDULE: &[Key] = &[
 /// The keys of a service that mean the same as a label: `x-NAME` is `shoal.NAME`.
 pub(crate) const SERVICE_LABELS: &[Key] = &[
     key("x-cloud-metadata", Flag, "Lets the tasks reach the cloud's metadata service."),
-    key("x-down-limit", Value, "How long a node may be silent before its tasks are replaced."),
+    key(
+        "x-down-limit",
+        Value,
+        "The node timeout: how long a node may be unreachable before its tasks are replaced.",
+    ),
     key(
         "x-liveness",
         Settings("check", || listed("interval, timeout, retries or start-period")),
         "Restarts a task that fails this check: http:PORT/PATH, tcp:PORT or cmd:COMMAND.",
     ),
-    key("x-on-partition", Words(words::<OnPartition>), "What a node does when it is cut off."),
+    key(
+        "x-on-partition",
+        Words(words::<OnPartition>),
+        "What a node does with these tasks when it loses contact with the managers.",
+    ),
     key(
         "x-readiness",
         Settings("check", || listed("interval, timeout or retries")),
@@ -101,8 +142,13 @@ pub(crate) const SECRET: &[Key] =
     &[key("x-on-change", Value, "How tasks get new data: restart, signal=NAME or none.")];
 
 pub(crate) const VOLUME: &[Key] = &[
-    key("x-apart", Flag, "Its data need not be of one instant with the task's other volumes."),
-    key("x-backup", Settings("to", || listed(BACKUP_KEYS)), "Backups, in a repository of restic."),
+    key(
+        "x-apart",
+        Flag,
+        "Makes the volume independent: it need not be crash-consistent with the task's other \
+         volumes.",
+    ),
+    key("x-backup", Settings("to", || listed(BACKUP_KEYS)), "Backups to a restic repository."),
     key("x-copies", Settings("count", || listed(COPY_KEYS)), "Standby copies on other nodes."),
     key("x-one-writer", Flag, "Whether a second task that would write it is refused."),
     key(
@@ -115,8 +161,8 @@ pub(crate) const VOLUME: &[Key] = &[
 
 /// The keys of a bind in its long form.
 pub(crate) const MOUNT: &[Key] = &[
-    key("x-create", Flag, "Lets the first deployment make the source."),
-    key("x-one-writer", Flag, "False says that the data is for sharing."),
+    key("x-create", Flag, "Lets the first deployment create the source directory."),
+    key("x-one-writer", Flag, "Set to false if several tasks may safely write the data."),
     key("x-shared", Flag, "The source is the same on all nodes."),
 ];
 

@@ -1,6 +1,6 @@
 //! Writes the resolved tree in the order, with the comments and in the words of the user's file.
 //!
-//! Two trees are compared. `written` is what the user's text means by itself, without variables or
+//! Two trees are compared. `written` is what the user's text means on its own, without variables or
 //! other files. `resolved` is what is deployed. Where they agree, the user's lines are copied.
 //! Elsewhere the resolved value takes their place.
 

@@ -1,14 +1,15 @@
-//! Makes the containers of a file live as under Compose, and refuses what depends on things that
-//! a task can't have: a fixed address, hooks, and the namespaces of another container.
+//! Gives services the lifecycle that their containers would have under Compose, and refuses what
+//! depends on things that a task can't have: a fixed address, hooks, and the namespaces of another
+//! container.
 
 use crate::node::Node;
-use shoal_model::exposed::ExposedPorts;
+use shoal_model::spec::exposed::ExposedPorts;
 use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::settings::Lifecycle;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Adds the lifecycle settings that Compose's dialect implies for `service`.
+/// Adds the lifecycle settings that Compose's defaults imply for `service`.
 pub(crate) fn add(spec: &mut ServiceSpec, service: &Node) {
     spec.shoal.lifecycle = Lifecycle::Compose;
     let exposed = service.get("expose").map(Node::children).unwrap_or_default();
@@ -47,9 +48,9 @@ pub(crate) fn check(root: &Node, services: &[(&str, &Node)]) {
         let mut named = addresses_in(node.as_text().unwrap_or_default());
         if let Some((address, owner)) = named.find_map(|address| owners.get_key_value(&address)) {
             node.refuse(format!(
-                "`{address}` would lead nowhere, because a task can't have a fixed address: write \
-                 the name `{owner}`; where only an address will do, publish the port of `{owner}` \
-                 and write the address of a node"
+                "`{address}` would be unreachable, because a task can't have a fixed address: \
+                 write the name `{owner}`; where only an address will do, publish the port of \
+                 `{owner}` and write the address of a node"
             ));
         }
     }

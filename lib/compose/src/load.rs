@@ -7,7 +7,7 @@ use crate::keys::TARGETS;
 use crate::node::{Body, Entries, Files, Node, SourceFile, joined, unreadable};
 use crate::path_names::PathSource;
 use crate::report::{Report, suggestion};
-use crate::supply::{Ledger, Supply, USUAL_ENV_FILE, refuse_stored};
+use crate::supply::{Supply, USUAL_ENV_FILE, VariableSources, refuse_stored};
 use crate::targets::{self, Target};
 use crate::variables::{EnvFile, Interpolation};
 use crate::{merge, read, short, yaml};
@@ -40,8 +40,8 @@ pub struct Input<'a> {
     pub interpolate: bool,
     /// Reads a file by its absolute path, or standard input for `-`.
     pub read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
-    /// Gets a folder and the `.env` in it, which is read although nobody named it. It must fail if
-    /// that file is a link out of the folder.
+    /// Called with a directory and the `.env` in it, which is read implicitly. It must fail if that
+    /// file is a symlink that points outside the directory.
     pub check_link: &'a dyn Fn(&Path, &Path) -> io::Result<()>,
 }
 
@@ -56,7 +56,7 @@ pub struct Project<'a> {
     pub(crate) first_file: PathBuf,
     /// What the relative paths of binds become, by their names.
     pub(crate) settled: BTreeMap<String, PathSource>,
-    pub(crate) ledger: Ledger<'a>,
+    pub(crate) sources: VariableSources<'a>,
     lacks_values: bool,
     env_paths: BTreeSet<PathBuf>,
 }
@@ -87,8 +87,8 @@ impl Project<'_> {
     }
 
     /// The name that Compose gives the project: [`PROJECT_NAME`], or else the `name` of the files,
-    /// or else the name of their folder. The last two are written in lower case, and lose what a
-    /// name can't have. It may be empty.
+    /// or else the name of their directory. The last two are converted to lower case, and invalid
+    /// characters are removed. It may be empty.
     pub fn name(&self) -> String {
         name_of(&self.root)
     }
@@ -119,7 +119,7 @@ pub fn heading(input: &Input<'_>) -> Result<Heading> {
         name: name_of(&root),
         targets: targets::read(root.get(TARGETS), &name_of(&root)),
     };
-    report.verdict(root.map(read))
+    report.outcome(root.map(read))
 }
 
 fn name_of(root: &Node) -> String {
@@ -130,8 +130,8 @@ fn name_of(root: &Node) -> String {
         return name.clone();
     }
     let written = root.text_at("name").filter(|name| !name.is_empty());
-    let folder = source.dir.file_name().unwrap_or_default().to_string_lossy();
-    let mut name = written.unwrap_or(&folder).to_lowercase();
+    let directory = source.dir.file_name().unwrap_or_default().to_string_lossy();
+    let mut name = written.unwrap_or(&directory).to_lowercase();
     name.retain(|letter| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_'));
     name.trim_start_matches(['-', '_']).to_owned()
 }
@@ -140,13 +140,15 @@ fn name_of(root: &Node) -> String {
 /// conversion.
 pub fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
     let report = Rc::new(Report::default());
-    merged(input, Ledger::default(), report.clone()).or_else(|error| report.verdict(Err(error)))
+    merged(input, VariableSources::default(), report.clone())
+        .or_else(|error| report.outcome(Err(error)))
 }
 
 /// As [`load`], with the variables that the cluster stores.
 pub fn load_with<'a>(input: &Input<'a>, supply: Supply<'a>) -> Result<Project<'a>> {
     let report = Rc::new(Report::default());
-    merged(input, Ledger::new(supply), report.clone()).or_else(|error| report.verdict(Err(error)))
+    merged(input, VariableSources::new(supply), report.clone())
+        .or_else(|error| report.outcome(Err(error)))
 }
 
 /// The variables of `input`, with the defaults from its env files or from the `.env` in its working
@@ -167,18 +169,22 @@ fn environment(input: &Input<'_>) -> Variables {
     all.map(|(name, it)| (name.clone(), Filled::named(name, it, Origin::Environment))).collect()
 }
 
-fn merged<'a>(input: &Input<'a>, ledger: Ledger<'a>, report: Rc<Report>) -> Result<Project<'a>> {
+fn merged<'a>(
+    input: &Input<'a>,
+    sources: VariableSources<'a>,
+    report: Rc<Report>,
+) -> Result<Project<'a>> {
     let named = |path: &PathBuf| Named::by_user(&input.dir, path);
     let files: Vec<_> = input.files.iter().map(named).collect();
     let env_files: Vec<_> = input.env_files.iter().map(named).collect();
     let mut outer = environment(input);
     if input.dir.as_os_str().is_empty() {
-        outer.extend(ledger.placeholders());
+        outer.extend(sources.placeholders());
     }
-    let mut loader = Loader { ledger, ..Loader::new(input, report.clone()) };
+    let mut loader = Loader { sources, ..Loader::new(input, report.clone()) };
     let mut root = loader.project(&files, None, &env_files, &outer)?;
     if let Some(file) = input.target_env_files.last() {
-        loader.ledger.redirect_env(&mut root, &joined(&input.dir, file));
+        loader.sources.redirect_env(&mut root, &joined(&input.dir, file));
     }
     let from_variable = root.source.variables.get("COMPOSE_PROFILES").cloned().unwrap_or_default();
     let profiles: Vec<&str> = match input.profiles {
@@ -192,7 +198,7 @@ fn merged<'a>(input: &Input<'a>, ledger: Ledger<'a>, report: Rc<Report>) -> Resu
         services.values_mut().try_for_each(|service| loader.environment(service))?;
     }
     let first_file = files.first().map(|first| first.path.clone()).unwrap_or_default();
-    let Loader { fill, env_paths, ledger, .. } = loader;
+    let Loader { fill, env_paths, sources, .. } = loader;
     Ok(Project {
         root,
         disabled,
@@ -201,7 +207,7 @@ fn merged<'a>(input: &Input<'a>, ledger: Ledger<'a>, report: Rc<Report>) -> Resu
         report,
         first_file,
         settled: BTreeMap::new(),
-        ledger,
+        sources,
         env_paths,
     })
 }
@@ -229,7 +235,7 @@ impl<'a> Named<'a> {
 struct Loader<'a, 'b> {
     input: &'b Input<'a>,
     fill: Interpolation<'a>,
-    ledger: Ledger<'a>,
+    sources: VariableSources<'a>,
     /// The files whose `include` is being read.
     including: Vec<PathBuf>,
     /// The files that `extends` has read for the present project.
@@ -243,7 +249,7 @@ impl<'a, 'b> Loader<'a, 'b> {
         Self {
             input,
             fill: Interpolation::new(Files::new(input.read), report),
-            ledger: Ledger::default(),
+            sources: VariableSources::default(),
             including: Vec::new(),
             bases: BTreeMap::new(),
             env_paths: BTreeSet::new(),
@@ -339,15 +345,15 @@ impl<'a, 'b> Loader<'a, 'b> {
         let mut usual = vec![Named { path: dir.join(".env"), by: None }];
         let mut scope = String::new();
         if self.including.is_empty() {
-            self.ledger.dir = dir.to_owned();
-            if self.input.dir != dir && self.ledger.supply.is_some_and(|it| it.reads_working_env) {
+            self.sources.dir = dir.to_owned();
+            if self.input.dir != dir && self.sources.supply.is_some_and(|it| it.reads_working_env) {
                 usual.push(Named { path: self.input.dir.join(".env"), by: None });
             }
         } else if let Some(Named { path, .. }) = given.first().or(usual.first()) {
-            let folder = dir.file_name().unwrap_or_default().to_string_lossy();
-            scope = self.ledger.name_of(path, &format!("../{folder}/.env"));
+            let directory = dir.file_name().unwrap_or_default().to_string_lossy();
+            scope = self.sources.name_of(path, &format!("../{directory}/.env"));
         }
-        let mut all = self.ledger.stored_values(&scope);
+        let mut all = self.sources.stored_values(&scope);
         let is_stored = !scope.is_empty() && !all.is_empty();
         let mut found = Variables::new();
         for Named { path, by } in if given.is_empty() { &usual[..] } else { given } {
@@ -358,15 +364,16 @@ impl<'a, 'b> Loader<'a, 'b> {
                 Ok(())
             };
             match checked.and_then(|()| self.fill.files.text(path)) {
-                // A folder named `.env` is usually a Python virtual environment, and is no error.
+                // A directory named `.env` is usually a Python virtual environment, and is no
+                // error.
                 Err(err) if (given.is_empty() || is_stored) && is_absent(&err) => {}
                 text => {
                     let text = text.map_err(|err| unreadable(*by, path, err))?;
-                    let (name, origin) = (self.name_of(path), self.ledger.origin_of(path));
+                    let (name, origin) = (self.name_of(path), self.sources.origin_of(path));
                     let file =
                         EnvFile { name: &name, scope: &scope, text: &text, origin, raw: false };
-                    self.fill.env_file(&file, &self.ledger, outer, &mut found)?;
-                    self.ledger
+                    self.fill.env_file(&file, &self.sources, outer, &mut found)?;
+                    self.sources
                         .variable_files
                         .extend((scope.is_empty() && !text.is_empty()).then_some(name));
                 }
@@ -385,9 +392,9 @@ impl<'a, 'b> Loader<'a, 'b> {
             let own = found.get(name).filter(|own| scope.is_empty() && own.has(Origin::Local));
             own.is_none_or(|own| own.text != value.text)
         });
-        let stack = self.ledger.supply.and_then(|supply| supply.stack);
+        let stack = self.sources.supply.and_then(|supply| supply.stack);
         let name = found.get(PROJECT_NAME).filter(|_| scope.is_empty());
-        self.ledger.has_local_name |=
+        self.sources.has_local_name |=
             name.is_some_and(|name| name.has(Origin::Local) && Some(name.text.as_str()) == stack);
         all.extend(found.into_iter().chain(winning));
         // As in Compose, `COMPOSE_PROJECT_NAME` is set last, so the lines of `.env` have used that
@@ -424,10 +431,10 @@ impl<'a, 'b> Loader<'a, 'b> {
         for document in &mut documents {
             if self.input.interpolate {
                 self.fill.tree(document)?;
-                self.ledger.review(document);
+                self.sources.review(document);
             }
             short::expand(document);
-            self.ledger.review_paths(document);
+            self.sources.review_paths(document);
         }
         Ok(documents)
     }
@@ -462,7 +469,7 @@ impl<'a, 'b> Loader<'a, 'b> {
         Ok(merged)
     }
 
-    /// The file that an `extends` names. Its paths start at its own folder.
+    /// The file that an `extends` names. Its paths are relative to its own directory.
     fn base(&mut self, node: &Node) -> Result<Rc<Node>> {
         let file = Named::by(node)?;
         if let Some(known) = self.bases.get(&file.path) {
@@ -541,7 +548,7 @@ impl<'a, 'b> Loader<'a, 'b> {
                 entries.entry(name).or_insert_with(|| files.with_filled(value));
             }
             if replaced.contains(&true) {
-                self.ledger.note_replaced_env(|name| entries.contains_key(name));
+                self.sources.note_replaced_env(|name| entries.contains_key(name));
             }
         }
         let build = service.get_mut("build").and_then(|build| build.get_mut("args"));
@@ -577,11 +584,11 @@ impl<'a, 'b> Loader<'a, 'b> {
         fields.done();
         let others = self.input.target_env_files.iter().map(|it| joined(&self.input.dir, it));
         let others: Vec<_> = others.collect();
-        let is_usual = path == joined(&self.ledger.dir, Path::new(USUAL_ENV_FILE));
+        let is_usual = path == joined(&self.sources.dir, Path::new(USUAL_ENV_FILE));
         let is_replaced = is_env && is_usual && !others.is_empty() && !others.contains(&path);
         for path in if is_replaced { others } else { vec![path] } {
             let shown = if is_replaced { &path.display().to_string() } else { written.text()? };
-            let scope = self.ledger.name_of(&path, shown);
+            let scope = self.sources.name_of(&path, shown);
             self.read_env_file(file, (path, scope), (is_optional, raw), found)?;
         }
         Ok(is_replaced)
@@ -595,13 +602,13 @@ impl<'a, 'b> Loader<'a, 'b> {
         (is_optional, raw): (bool, bool),
         found: &mut Variables,
     ) -> Result<()> {
-        let is_stored = self.ledger.has_file(&scope);
+        let is_stored = self.sources.has_file(&scope);
         let text = match self.fill.files.text(&path) {
             Err(err) if is_stored && is_absent(&err) => {
                 return self.stored_file(file, &scope, found);
             }
             Err(err) if is_optional && is_absent(&err) => return Ok(()),
-            Ok(_) if is_stored && self.ledger.prefers_stored() => {
+            Ok(_) if is_stored && self.sources.prefers_stored() => {
                 return self.stored_file(file, &scope, found);
             }
             text => {
@@ -609,22 +616,22 @@ impl<'a, 'b> Loader<'a, 'b> {
                 text.map_err(|err| unreadable(Some(file), &path, err))?
             }
         };
-        let (name, origin) = (self.name_of(&path), self.ledger.origin_of(&path));
+        let (name, origin) = (self.name_of(&path), self.sources.origin_of(&path));
         let lines = EnvFile { name: &name, scope: &scope, text: &text, origin, raw };
-        let names = self.fill.env_file(&lines, &self.ledger, &file.source.variables, found)?;
-        let stored = self.ledger.stored.keys().copied();
+        let names = self.fill.env_file(&lines, &self.sources, &file.source.variables, found)?;
+        let stored = self.sources.stored.keys().copied();
         let lacking = stored.filter(|key| key.file == scope && !names.contains(&key.name));
-        self.ledger.lacking.extend(lacking.cloned());
-        self.ledger.local_files.extend((origin == Origin::Local).then_some(scope));
+        self.sources.lacking.extend(lacking.cloned());
+        self.sources.local_files.extend((origin == Origin::Local).then_some(scope));
         Ok(())
     }
 
     /// Adds the variables that the cluster stores in place of an env file.
     fn stored_file(&self, file: &Node, scope: &str, found: &mut Variables) -> Result<()> {
-        let stored = self.ledger.stored_values(scope);
+        let stored = self.sources.stored_values(scope);
         let bytes = stored.values().map(|value| size_of::<Node>() + value.bytes());
         self.fill.files.spend(bytes.sum()).map_err(|err| file.error(err))?;
-        for (key, piece) in &self.ledger.deployed {
+        for (key, piece) in &self.sources.deployed {
             let name = &key.name;
             if key.file == scope && !piece.stored && !stored.contains_key(name) {
                 file.refuse(format!(

@@ -1,4 +1,4 @@
-//! Lays one file or service over another, by the rules of the specification.
+//! Merges one file or service over another, by the rules of the Compose Specification.
 
 use crate::node::{Body, Node, Tag};
 use crate::yaml;

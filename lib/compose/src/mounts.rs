@@ -8,10 +8,10 @@ use crate::networks::identity;
 use crate::node::{Files, Node, unreadable};
 use crate::read;
 use crate::stack::Namespace;
-use crate::supply::Ledger;
+use crate::supply::VariableSources;
 use crate::{keys, label_keys, volume_policy};
-use shoal_model::mount::is_tmpfs_flag;
 use shoal_model::secret::SecretKind;
+use shoal_model::spec::mount::is_tmpfs_flag;
 use shoal_model::volume::sharing;
 use shoal_wire::Word as _;
 use shoal_wire::docker::labels::HasSettings as _;
@@ -258,12 +258,12 @@ impl<'a> Declared<'a> {
     }
 
     /// Whether the cluster has this secret, and this computer lacks what its data is made of.
-    pub(crate) fn lacks_inputs(&self, ledger: &Ledger<'_>, files: &Files<'_>) -> bool {
-        let supply = ledger.supply.filter(|supply| supply.stored.secrets.contains(&self.name));
+    pub(crate) fn lacks_inputs(&self, sources: &VariableSources<'_>, files: &Files<'_>) -> bool {
+        let supply = sources.supply.filter(|supply| supply.stored.secrets.contains(&self.name));
         let Some(supply) = supply else { return false };
         if let Some(path) = self.node.get("file").and_then(|file| file.path().ok()) {
             return match files.bytes(&path) {
-                Ok(_) => supply.prefers_stored && ledger.origin_of(&path) == Origin::Local,
+                Ok(_) => supply.prefers_stored && sources.origin_of(&path) == Origin::Local,
                 Err(err) => err.kind() == std::io::ErrorKind::NotFound,
             };
         }
@@ -272,12 +272,12 @@ impl<'a> Declared<'a> {
         };
         let is_new = |origin| {
             let mut given = text.shown.iter().filter(|it| it.origin == origin);
-            given.any(|it| ledger.stored.get(&it.key) != Some(&Some(it.value.as_str())))
+            given.any(|it| sources.stored.get(&it.key) != Some(&Some(it.value.as_str())))
         };
         // A known variable that is empty here counts as missing, because a CI service sets a
         // variable to the empty string if it lacks the value.
         let is_emptied = text.shown.iter().chain(&text.tested).any(|it| {
-            let is_known = ledger.stored.get(&it.key) == Some(&None);
+            let is_known = sources.stored.get(&it.key) == Some(&None);
             matches!(it.origin, Origin::Environment | Origin::Local)
                 && it.value.is_empty()
                 && is_known
@@ -303,8 +303,8 @@ impl<'a> Declared<'a> {
         }
         if let Some(hidden) = self.node.secret_text().and_then(|it| it.first_of(Origin::Hidden)) {
             return Err(self.node.error(format!(
-                "only secrets use the variable {}, so the cluster fills it in nowhere else: give \
-                 its value in the environment or in `.env`",
+                "only secrets use the variable {}, so the cluster does not interpolate it \
+                 anywhere else: give its value in the environment or in `.env`",
                 hidden.key.name
             )));
         }

@@ -35,7 +35,7 @@ pub(crate) enum Reach {
     Cluster,
     /// Only on the node of a task, which is in that node's `bridge`.
     OwnNode,
-    /// A task listens on the ports of its node by itself.
+    /// A task listens directly on the ports of its node.
     HostNetwork,
     Nowhere,
 }
@@ -298,7 +298,7 @@ fn within_reach(node: &Node, mut port: Written, reach: Reach) -> Result<Option<W
         }
         (Reach::HostNetwork, ..) => {
             node.disregard(
-                "in the network `host`, a task listens on the ports of its node by itself",
+                "in the network `host`, a task listens directly on the ports of its node",
             );
             return Ok(None);
         }

@@ -28,8 +28,8 @@ pub(crate) type Entries = BTreeMap<String, Node>;
 pub(crate) struct SourceFile {
     /// The file's name, as messages show it.
     pub(crate) name: String,
-    /// The absolute directory that relative paths start from. Empty for a text that belongs to no
-    /// folder.
+    /// The absolute directory that relative paths start from. Empty for a text that has no project
+    /// directory.
     pub(crate) dir: PathBuf,
     pub(crate) variables: Rc<Variables>,
     /// Whether the variables in the file have been replaced by their values.
@@ -58,8 +58,8 @@ pub(crate) struct Node {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PathStart {
     Root,
-    /// The folder of its file.
-    Folder,
+    /// The directory of its file.
+    Directory,
     Home,
 }
 
@@ -312,7 +312,7 @@ impl Node {
         own + self.children().into_iter().map(Self::bytes).sum::<usize>()
     }
 
-    /// Whether its text belongs to no folder, so that no other file can be read.
+    /// Whether its text has no project directory, so that no other file can be read.
     pub(crate) fn is_standalone(&self) -> bool {
         self.source.dir.as_os_str().is_empty()
     }
@@ -328,7 +328,7 @@ impl Node {
             }
         };
         if path.is_relative() && self.is_standalone() {
-            return Err(self.error(format!("`{text}` is relative: write the whole path")));
+            return Err(self.error(format!("`{text}` is relative: write the absolute path")));
         }
         if path.as_os_str().len() > PATH_BYTES_MAX {
             return Err(self.error("the path is too long"));

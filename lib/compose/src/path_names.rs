@@ -14,8 +14,8 @@ pub enum PathSource {
     Data,
 }
 
-/// Makes a path absolute, and notes where it began. In a text that belongs to no
-/// folder, a relative one becomes its name.
+/// Makes a path absolute, and records its base. In a text without a project directory, a relative
+/// path becomes its name.
 pub(crate) fn resolve(source: &mut Node) -> Result<()> {
     let Some(text) = source.as_text() else { return Ok(()) };
     let start = match text.split('/').next() {
@@ -23,7 +23,7 @@ pub(crate) fn resolve(source: &mut Node) -> Result<()> {
         // `$PWD` before interpolation.
         Some("") | None => source.path_start,
         Some("~") => PathStart::Home,
-        Some(_) => PathStart::Folder,
+        Some(_) => PathStart::Directory,
     };
     let is_name = source.is_standalone() && start != PathStart::Root;
     let text = if is_name { normal(text) } else { source.path()?.display().to_string() };
@@ -42,7 +42,7 @@ pub(crate) fn of_source(source: &Node, dir: &Path) -> Option<String> {
     let path = match source.path_start {
         PathStart::Root => return None,
         _ if source.is_standalone() => return Some(text.to_owned()),
-        PathStart::Folder => relative(dir, text.as_ref()),
+        PathStart::Directory => relative(dir, text.as_ref()),
         PathStart::Home => {
             let home = &source.source.variables.get("HOME")?.text;
             Path::new("~").join(relative(home.as_ref(), text.as_ref()))

@@ -1,4 +1,4 @@
-//! Binds with a relative source. See docs/reference/project-files.md.
+//! Binds with a relative source. See docs/reference/bind-mounts.md.
 //!
 //! [`Project::bound_paths`] lists them. The caller looks at its disk, and says with
 //! [`Project::settle`] what each becomes. The conversion then replaces the binds of those paths.
@@ -13,7 +13,7 @@ use crate::node::{Body, Node};
 use crate::path_names::{self, PathSource};
 use crate::read;
 use crate::stack::Namespace;
-use shoal_model::project_files::{PATH_LABEL, repository, repository_of, volume_key};
+use shoal_model::storage::uploaded_mount::{PATH_LABEL, repository, repository_of, volume_key};
 use shoal_wire::docker::mount::{Mount, MountType};
 use shoal_wire::v1::stack::{Dialect, StackBasis};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +47,8 @@ pub struct BoundPath {
 }
 
 impl Project<'_> {
-    /// Whether the files are read in Compose's dialect. Otherwise every bind is a server's path.
+    /// Whether the files are read with Compose's defaults. Otherwise every bind mount is a path on
+    /// the server.
     pub fn travels(&self, basis: &StackBasis) -> bool {
         let named = self.root.text_at(DIALECT).and_then(|text| text.parse::<Dialect>().ok());
         named.unwrap_or(basis.dialect) == Dialect::Compose
@@ -87,7 +88,9 @@ impl Project<'_> {
         let entries = self.root.get(PATHS).and_then(|all| all.reported(all.entries()));
         let kinds = entries.unwrap_or_default().into_iter().filter_map(|(path, node)| {
             if path.starts_with('/') {
-                node.refuse("an absolute path is always the server's: write a relative one");
+                node.refuse(
+                    "an absolute path is always a path on the server: write a relative one",
+                );
             }
             let kind = match node.reported(word(node, &PATH_KINDS))?? {
                 "files" => PathKind::Files,
@@ -99,7 +102,7 @@ impl Project<'_> {
         kinds.collect()
     }
 
-    /// What the path is in `stack` so far. A folder whose volume the files declare is data.
+    /// What the path is in `stack` so far. It is a data directory if the files declare its volume.
     pub fn remembered(&self, stack: &str, basis: &StackBasis, path: &str) -> Option<PathSource> {
         let key = volume_key(path);
         let volume = Namespace(stack).scoped(&key);
@@ -187,17 +190,17 @@ pub(crate) fn replace(
                 if node.is_standalone() {
                     node.refuse(format!(
                         "`{name}` is relative, and no file is read here: use `shoal deploy`, or \
-                         write the whole path of the server"
+                         write the absolute path on the server"
                     ));
                 }
                 continue;
             }
         };
         if let Some(shared) = node.get(host_paths::SHARED) {
-            shared.refuse("it is for a path of the servers: write an absolute source");
+            shared.refuse("it applies only to a path on the servers: write an absolute source");
         }
         if let Some(key) = node.get(host_paths::ONE_WRITER) {
-            key.refuse("write it under the folder's volume, which is `dir-a` for `./a`");
+            key.refuse("write it under the directory's volume, which is `dir-a` for `./a`");
         }
         for (inner, place) in data_inside(project, &name) {
             let target = own.join(place);
@@ -211,7 +214,7 @@ pub(crate) fn replace(
     mounts.extend(inner_volumes);
 }
 
-/// The folders for data that a mount of `outer` shows too, with their places. A mount of the
+/// The data directories that a mount of `outer` also contains, with their locations. A mount of the
 /// whole project is meant for its code, and must not make its service a writer of every database.
 fn data_inside<'a>(project: &'a Project<'_>, outer: &str) -> Vec<(&'a str, &'a str)> {
     if Path::new(outer).file_name().is_none() {
@@ -222,7 +225,8 @@ fn data_inside<'a>(project: &'a Project<'_>, outer: &str) -> Vec<(&'a str, &'a s
         .collect()
 }
 
-/// `plain` as a mount of the volume of the folder `path`. The image does not fill it.
+/// Converts `plain` to a mount of the volume for the data directory `path`. The volume is not
+/// populated from the image.
 fn volume_mount(
     path: &str,
     stack: Namespace<'_>,

@@ -48,7 +48,7 @@ impl Report {
 
     /// `result`, unless there are errors: then all of them, each on its line, and that of `result`
     /// last.
-    pub(crate) fn verdict<T>(&self, result: Result<T>) -> Result<T> {
+    pub(crate) fn outcome<T>(&self, result: Result<T>) -> Result<T> {
         let mut lines: Vec<_> = self.errors.take().into_iter().map(|(.., text)| text).collect();
         if lines.is_empty() {
             return result;

@@ -1,4 +1,4 @@
-//! Writes the short forms of a file out, and makes its paths absolute, so that files can be merged.
+//! Expands the short syntax of a file, and makes its paths absolute, so that files can be merged.
 //!
 //! A value of the wrong shape is left as it is: the conversion names it.
 
@@ -8,7 +8,7 @@ use crate::host_paths;
 use crate::node::{Body, Entries, Node, PathStart};
 use crate::path_names;
 use crate::report::suggestion;
-use shoal_model::host_path::is_of_system;
+use shoal_model::storage::host_path::is_of_system;
 use std::path::Path;
 
 type Rewrite = fn(&mut Node) -> Result<()>;

@@ -8,7 +8,7 @@ use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::value::{Labels, Ulimit};
 
 /// The label with the name of the stack, on each of its objects.
-pub const LABEL_STACK: &str = shoal_model::netstate::STACK_LABEL;
+pub const LABEL_STACK: &str = shoal_model::messages::netstate::STACK_LABEL;
 /// The label of a service with its image as the file has it.
 pub const LABEL_IMAGE: &str = "com.docker.stack.image";
 
@@ -17,7 +17,7 @@ pub const LABEL_IMAGE: &str = "com.docker.stack.image";
 #[derive(Debug, Clone, Default)]
 pub struct Stack {
     pub name: String,
-    /// The dialect in which the files were read.
+    /// The compatibility mode in which the files were read.
     pub dialect: Dialect,
     /// The networks that at least one service is attached to.
     pub networks: Vec<Network>,
@@ -27,7 +27,7 @@ pub struct Stack {
     pub services: Vec<Service>,
     /// The names of the services that no chosen profile enables.
     pub disabled: Vec<String>,
-    /// The paths that are mounted as project files although `x-paths` does not say so.
+    /// The paths that are treated as uploaded bind mounts although `x-paths` does not say so.
     pub guessed_paths: Vec<String>,
     /// The warnings about the files, each beginning with `FILE:LINE`.
     pub warnings: Vec<String>,

@@ -1,4 +1,4 @@
-//! A stack from one text, which belongs to no folder and no machine.
+//! Loads a stack from a single text, without a project directory or access to local files.
 
 use crate::convert::convert;
 use crate::error::Result;
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_depends_on_a_folder_or_on_another_file_is_an_error() {
+    fn what_depends_on_a_directory_or_on_another_file_is_an_error() {
         for (service, problem) in [
             ("volumes: ['./data:/data']", "`./data` is relative"),
             ("volumes: ['../../data:/data']", "is relative"),
@@ -91,7 +91,7 @@ mod tests {
         let text = "x-paths: {./new: data}\n\
                     services:\n  a:\n    image: x\n    volumes: ['./www/:/www:ro']\n  \
                     b:\n    image: x\n    volumes: ['./www/up:/up', './new:/new']\n";
-        let image = format!("{}:1", shoal_model::project_files::repository("s", "./www"));
+        let image = format!("{}:1", shoal_model::storage::uploaded_mount::repository("s", "./www"));
         let mut basis = StackBasis::of_new_stack();
         basis.path_sources = vec![image.clone(), "s_dir-www.up".to_owned()];
         let (stack, file) = standalone(text, "s", &basis).unwrap();

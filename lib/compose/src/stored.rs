@@ -28,13 +28,13 @@ const FIXED_MAPPINGS: [&str; 4] = ["build", "deploy", "healthcheck", "logging"];
 
 impl Project<'_> {
     /// Writes the project as one equivalent file, unless its files have errors. Relative binds stay
-    /// relative, because in Compose's dialect an absolute source is a path of the servers.
+    /// relative, because with Compose's defaults an absolute source is a path on the servers.
     pub fn to_yaml(&self) -> Result<String> {
         let mut root = self.root.clone();
         if self.travels(&StackBasis::of_new_stack()) {
             self.name_paths(&mut root, |_| true);
         }
-        self.report.verdict(Ok(yaml::write(&root, root.source.interpolated)))
+        self.report.outcome(Ok(yaml::write(&root, root.source.interpolated)))
     }
 
     /// One file that means the same as the project, except that it lacks the data of secrets. It
@@ -88,7 +88,7 @@ impl Project<'_> {
     }
 }
 
-/// What a text of one document means by itself. Variables stay as they are, and a relative path
+/// What a text of one document means on its own. Variables stay as they are, and a relative path
 /// becomes its name.
 fn read(text: &str, name: &str) -> Option<Node> {
     let source = SourceFile {

@@ -32,7 +32,8 @@ pub struct Supply<'a> {
     pub reads_working_env: bool,
     /// Whether the commit has the file as it is now.
     pub is_in_git: &'a dyn Fn(&Path) -> bool,
-    /// Gets the project's folder and a path. Whether that leads to nothing but what git tracks.
+    /// Called with the project's directory and a path. Returns whether the path contains only files
+    /// that git tracks.
     pub is_public: &'a dyn Fn(&Path, &Path) -> bool,
 }
 
@@ -52,14 +53,14 @@ impl<'a> Supply<'a> {
 
 /// What one loading of the files gets from a [`Supply`], and has to tell the cluster afterwards.
 #[derive(Default)]
-pub(crate) struct Ledger<'a> {
+pub(crate) struct VariableSources<'a> {
     pub(crate) supply: Option<Supply<'a>>,
     /// `None` for a variable that only secrets use.
     pub(crate) stored: BTreeMap<&'a VariableKey, Option<&'a str>>,
     /// The stored variables that no admin has set.
     pub(crate) by_deployers: BTreeSet<&'a VariableKey>,
     pub(crate) deployed: BTreeMap<&'a VariableKey, &'a TextPiece>,
-    /// The folder of the first Compose file.
+    /// The directory of the first Compose file.
     pub(crate) dir: PathBuf,
     /// The files that have filled in `${NAME}`, as messages show them.
     pub(crate) variable_files: Vec<String>,
@@ -77,7 +78,7 @@ pub(crate) struct Ledger<'a> {
     pub(crate) has_local_name: bool,
 }
 
-impl<'a> Ledger<'a> {
+impl<'a> VariableSources<'a> {
     pub(crate) fn new(supply: Supply<'a>) -> Self {
         let all = supply.stored.variables.iter();
         let by_deployers = all.clone().filter(|it| it.by_deployer).map(|it| &it.key).collect();
@@ -109,9 +110,8 @@ impl<'a> Ledger<'a> {
             };
             match file.strip_prefix(&self.dir) {
                 Ok(name) => node.body = Body::Text(format!("{start}{}", name.display())),
-                Err(_) => node.refuse(
-                    "the target's env file takes the place of `.env`, so it must be in the project",
-                ),
+                Err(_) => node
+                    .refuse("the target's env file replaces `.env`, so it must be in the project"),
             }
         });
     }
@@ -176,8 +176,8 @@ impl<'a> Ledger<'a> {
         values.collect()
     }
 
-    /// Goes on with [`Self::review`] once the short forms are written out. The project's folder
-    /// has private files too, such as those of another target, and may have links.
+    /// Continues [`Self::review`] once the short forms are expanded. The project's directory also
+    /// has private files, such as those of another target, and may have symlinks.
     pub(crate) fn review_paths(&self, document: &mut Node) {
         let Some(supply) = self.supply else { return };
         let check = |node: &mut Node| {

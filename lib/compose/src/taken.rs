@@ -1,4 +1,4 @@
-//! Finds out what a project has taken from variables and from files that git does not have.
+//! Determines which values of a project come from variables and from files that git does not track.
 //!
 //! A value is stored for others to read only if the stored file shows it anyway. So this looks at
 //! the tree of that file, in which nothing is left of overridden keys, other profiles and secrets.
@@ -8,9 +8,9 @@ use crate::filled::{Filled, OF_COMMAND, Origin, Variable};
 use crate::load::Project;
 use crate::node::{Body, Node};
 use crate::stack::{Namespace, Secret, Stack};
-use crate::supply::{Ledger, USUAL_ENV_FILE};
+use crate::supply::{USUAL_ENV_FILE, VariableSources};
 use shoal_model::secret::SecretKind;
-use shoal_model::variables::fingerprint;
+use shoal_model::stack::variables::fingerprint;
 use shoal_wire::v1::variables::{Filling, TakenVariable, TakenVariables, TextPiece, VariableKey};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -80,47 +80,47 @@ impl Project<'_> {
     /// # Errors
     /// A variable has lost its value, or one that only secrets use is wanted elsewhere.
     pub fn taken(&self, stack: &Stack) -> Result<Taken> {
-        let mut survey = self.survey(&stack.name);
+        let mut scan = self.scan(&stack.name);
         for secret in stack.secrets.iter().filter(|secret| secret.kind == SecretKind::Secret) {
             let node = self.root.get("secrets").and_then(|all| all.get(&secret.key));
-            node.into_iter().for_each(|node| survey.secret(secret, node));
+            node.into_iter().for_each(|node| scan.secret(secret, node));
         }
         let is_named = self.root.text_at("name").is_some_and(|name| name == stack.name);
-        survey.taken.has_local_name = self.ledger.has_local_name && !is_named;
-        self.report.verdict(Ok(survey.finish()))
+        scan.taken.has_local_name = self.sources.has_local_name && !is_named;
+        self.report.outcome(Ok(scan.finish()))
     }
 
     /// The texts into which variables were filled, also if the files have errors. The errors of
     /// [`Self::taken`] join those that the conversion reports.
     pub fn fillings(&self, stack: &str) -> Vec<Filling> {
-        self.survey(stack).taken.request.fillings
+        self.scan(stack).taken.request.fillings
     }
 
-    fn survey<'s>(&'s self, stack: &'s str) -> Survey<'s> {
+    fn scan<'s>(&'s self, stack: &'s str) -> Scan<'s> {
         let (taken, uses, used, shared, placeholders) = Default::default();
-        let mut survey =
-            Survey { ledger: &self.ledger, stack, taken, uses, used, shared, placeholders };
+        let mut scan =
+            Scan { sources: &self.sources, stack, taken, uses, used, shared, placeholders };
         let (mut tree, secrets) = self.resolved();
-        survey.walk(&mut tree, &mut Vec::new());
-        if !survey.taken.request.fillings.is_empty() {
+        scan.walk(&mut tree, &mut Vec::new());
+        if !scan.taken.request.fillings.is_empty() {
             let template = self.written(&tree, &secrets);
-            survey.taken.request.template = template.replace(PLACEHOLDER_START, "${");
+            scan.taken.request.template = template.replace(PLACEHOLDER_START, "${");
         }
         for config in self.root.get("configs").map(Node::children).unwrap_or_default() {
             let name = config.text_at("environment");
             if let Some(filled) = name.and_then(|name| config.source.variables.get(name)) {
-                survey.text(config, filled, &["configs".to_owned(), config.key.to_string()], 0);
+                scan.text(config, filled, &["configs".to_owned(), config.key.to_string()], 0);
             }
         }
         let settings = SETTINGS.iter().filter_map(|name| self.root.source.variables.get(*name));
-        settings.for_each(|filled| survey.note(&filled.shown, Usage::Shown));
-        survey.note(&self.ledger.structural, Usage::Shown);
-        survey
+        settings.for_each(|filled| scan.note(&filled.shown, Usage::Shown));
+        scan.note(&self.sources.structural, Usage::Shown);
+        scan
     }
 }
 
-struct Survey<'a> {
-    ledger: &'a Ledger<'a>,
+struct Scan<'a> {
+    sources: &'a VariableSources<'a>,
     stack: &'a str,
     taken: Taken,
     uses: BTreeMap<VariableKey, (Rc<Variable>, Usage)>,
@@ -131,7 +131,7 @@ struct Survey<'a> {
     placeholders: BTreeMap<String, Rc<Variable>>,
 }
 
-impl Survey<'_> {
+impl Scan<'_> {
     /// Records the texts below `node`, and puts placeholders in place of their values.
     fn walk(&mut self, node: &mut Node, path: &mut Vec<String>) {
         match &mut node.body {
@@ -178,7 +178,8 @@ impl Survey<'_> {
         // An empty variable of the environment must not put a default in place of a stored value.
         let defaulted: BTreeSet<_> = filled.defaults.iter().map(|(_, key)| key).collect();
         for variable in &filled.tested {
-            if defaulted.contains(&variable.key) && self.ledger.stored.contains_key(&variable.key) {
+            if defaulted.contains(&variable.key) && self.sources.stored.contains_key(&variable.key)
+            {
                 self.check(node, variable);
             }
         }
@@ -207,18 +208,19 @@ impl Survey<'_> {
 
     fn check(&self, node: &Node, Variable { key, value, origin, .. }: &Variable) {
         let (name, stack) = (&key.name, self.stack);
-        let had_value = || match self.ledger.stored.get(key) {
+        let had_value = || match self.sources.stored.get(key) {
             Some(stored) => *stored != Some(""),
             None => self
-                .ledger
+                .sources
                 .deployed
                 .values()
                 .any(|it| it.placeholder == *name && !it.text.is_empty()),
         };
         match origin {
             Origin::Hidden => node.refuse(format!(
-                "only secrets use the variable {name}, so the cluster fills it in nowhere else: use \
-                 the secret, for example with `x-secret-env`, or give the value in `.env`"
+                "only secrets use the variable {name}, so the cluster does not interpolate it \
+                 anywhere else: use the secret, for example with `x-secret-env`, or give the \
+                 value in `.env`"
             )),
             Origin::Unset if had_value() => node.refuse(format!(
                 "the variable {name} had a value and now has none: set it in the environment, or \
@@ -229,7 +231,7 @@ impl Survey<'_> {
                  confirm that with `shoal env set -p {stack} {name}=`"
             )),
             Origin::Local
-                if value.is_empty() && self.ledger.stored.contains_key(key) && had_value() =>
+                if value.is_empty() && self.sources.stored.contains_key(key) && had_value() =>
             {
                 node.refuse(format!(
                     "the variable {name} had a value and is now empty in {}: use `--variables \
@@ -291,10 +293,10 @@ impl Survey<'_> {
 
     fn secret(&mut self, secret: &Secret, node: &Node) {
         let Some(data) = secret.spec.as_ref().and_then(|spec| spec.data.as_ref()) else { return };
-        let ledger = self.ledger;
+        let sources = self.sources;
         let path = node.get("file").and_then(|file| file.path().ok());
-        let path = path.filter(|path| ledger.origin_of(path) == Origin::Local);
-        let mut file = path.map(|path| ledger.name_of(&path, &path.to_string_lossy()));
+        let path = path.filter(|path| sources.origin_of(path) == Origin::Local);
+        let mut file = path.map(|path| sources.name_of(&path, &path.to_string_lossy()));
         if let Some(filled) = node.secret_text() {
             self.note(&filled.shown, Usage::InSecret);
             let (name, fingerprint) = (secret.name.clone(), fingerprint(&data.0));
@@ -325,11 +327,15 @@ impl Survey<'_> {
     }
 
     fn agrees(&self, variable: &Variable) -> bool {
-        self.ledger.stored.get(&variable.key) == Some(&Some(variable.value.as_str()))
+        self.sources.stored.get(&variable.key) == Some(&Some(variable.value.as_str()))
     }
 
     fn file_of(&self, key: &VariableKey) -> String {
-        if key.file.is_empty() { self.ledger.variable_files.join(" or ") } else { key.file.clone() }
+        if key.file.is_empty() {
+            self.sources.variable_files.join(" or ")
+        } else {
+            key.file.clone()
+        }
     }
 
     fn differs(&mut self, key: &VariableKey) {
@@ -338,34 +344,34 @@ impl Survey<'_> {
     }
 
     fn finish(mut self) -> Taken {
-        let ledger = self.ledger;
+        let sources = self.sources;
         for (key, (variable, usage)) in std::mem::take(&mut self.uses) {
             if !(key.file.is_empty() && OF_COMMAND.contains(&key.name.as_str())) {
                 self.settle(&variable, usage);
             }
         }
-        for key in &ledger.lacking {
+        for key in &sources.lacking {
             self.differs(key);
             self.taken.request.removed.push(key.clone());
         }
         // What was stored from `.env` has the values of another target.
-        let replaced = ledger.stored.keys().filter(|key| key.file == USUAL_ENV_FILE);
-        let replaced = replaced.filter(|_| ledger.has_replaced_env).map(|key| (*key).clone());
+        let replaced = sources.stored.keys().filter(|key| key.file == USUAL_ENV_FILE);
+        let replaced = replaced.filter(|_| sources.has_replaced_env).map(|key| (*key).clone());
         self.taken.request.removed.extend(replaced);
-        self.taken.lost.clone_from(&ledger.lost);
+        self.taken.lost.clone_from(&sources.lost);
         let used = self.used.into_iter().map(|(key, value)| TakenVariable { key, value });
         self.taken.request.used = used.collect();
-        self.taken.has_local_file = !ledger.variable_files.is_empty();
-        self.taken.request.files = ledger.local_files.iter().cloned().collect();
-        self.taken.request.revision = ledger.supply.map_or(0, |supply| supply.stored.revision);
+        self.taken.has_local_file = !sources.variable_files.is_empty();
+        self.taken.request.files = sources.local_files.iter().cloned().collect();
+        self.taken.request.revision = sources.supply.map_or(0, |supply| supply.stored.revision);
         self.taken
     }
 
     /// Decides what the cluster stores of one variable.
     fn settle(&mut self, variable: &Variable, usage: Usage) {
         let Variable { key, value, origin, inputs } = variable;
-        let stored = self.ledger.stored.get(key).copied();
-        let deployed = self.ledger.deployed.get(key);
+        let stored = self.sources.stored.get(key).copied();
+        let deployed = self.sources.deployed.get(key);
         let differs = match (origin, stored) {
             (Origin::Local | Origin::Git, Some(Some(stored))) => stored != value.as_str(),
             // The cluster hides the value of a variable that only secrets use, so the data of those
@@ -398,7 +404,7 @@ impl Survey<'_> {
         };
         if stored != Some(wanted.as_deref()) {
             // What is made of a deployer's value must not be stored as an admin's.
-            if inputs.iter().any(|input| self.ledger.by_deployers.contains(&input.key)) {
+            if inputs.iter().any(|input| self.sources.by_deployers.contains(&input.key)) {
                 self.used.entry(key.clone()).or_insert_with(|| wanted.clone());
             }
             request.values.push(TakenVariable { key: key.clone(), value: wanted });

@@ -48,6 +48,28 @@ fn golden_results_of_compose_files() {
 }
 
 #[test]
+fn the_reference_has_a_type_a_default_and_a_valid_example_for_every_key() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let page = std::fs::read_to_string(dir.join("../../docs/reference/compose.md")).unwrap();
+    let sources = std::fs::read_dir(dir.join("src")).unwrap().map(|entry| entry.unwrap().path());
+    let sources = sources.filter(|path| path.is_file() && !path.ends_with("tests.rs"));
+    let code = String::from_iter(sources.map(|path| std::fs::read_to_string(path).unwrap()));
+    let is_name = |name: &&str| name.bytes().all(|it| it.is_ascii_lowercase() || it == b'-');
+    let names = code.split("\"x-").skip(1).filter_map(|rest| rest.split('"').next());
+    for name in names.filter(is_name).filter(|name| !name.is_empty()) {
+        let heading = format!("`x-{name}`\n");
+        let entry = page.split("\n### ").find(|entry| entry.starts_with(&heading)).expect(&heading);
+        assert!(entry.contains("**Type:**") && entry.contains("**Default:**"), "{heading}");
+        let example = entry.split("```yaml\n").nth(1).and_then(|rest| rest.split("```").next());
+        let example = example.expect(&heading);
+        assert!(example.contains(&format!("x-{name}:")), "{heading}");
+        let disk = Disk::from([("/app/compose.yaml".into(), example.to_owned())]);
+        let output = run(&disk, "deploy", false).unwrap_or_else(|error| panic!("{heading}{error}"));
+        assert!(!output.lines().any(|line| line.starts_with("warning")), "{heading}{output}");
+    }
+}
+
+#[test]
 fn a_later_file_overrides_what_an_earlier_one_includes() {
     let included = "services: {a: {image: x, ports: ['80:80'], secrets: [s], extra_hosts: ['h:10.0.0.1']}}\n\
                     secrets: {s: {external: true}, t: {external: true}}\nvolumes: {v: {}}";
@@ -134,8 +156,8 @@ fn what_depends_on_a_fixed_address_or_on_a_sidecar_is_refused() {
     let fixed = "networks: {default: {ipv4_address: 10.2.0.2, ipv6_address: 'fd00::2'}}";
     for (keys, expected) in [
         ("dns: 10.2.0.2", "write the name `a`"),
-        ("environment: ['URL=http://10.2.0.2:80/']", "`10.2.0.2` would lead nowhere"),
-        ("command: 'ping fd00:0::2'", "`fd00::2` would lead nowhere"),
+        ("environment: ['URL=http://10.2.0.2:80/']", "`10.2.0.2` would be unreachable"),
+        ("command: 'ping fd00:0::2'", "`fd00::2` would be unreachable"),
         ("pid: 'service:b'", "can't join a namespace of `b`"),
         ("post_start: [{command: id}]", "not supported: services run no hooks"),
         ("dns: 10.2.0.20", "service s_a"),

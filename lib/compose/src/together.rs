@@ -1,10 +1,11 @@
-//! Under Compose all containers have one host. This asks for one node where an application would
-//! notice the difference, unless the file says where its tasks run. The leader finds the groups.
+//! Under Compose all containers run on one host. This module requests co-location where an
+//! application would notice the difference, unless the file says where its tasks run. The leader
+//! computes the groups.
 
 use crate::node::Node;
 use crate::stack::{Service, Stack};
-use shoal_model::project_files::repository_of;
 use shoal_model::stack::Dialect;
+use shoal_model::storage::uploaded_mount::repository_of;
 use shoal_model::volume::sharing;
 use shoal_wire::docker::mount::{Mount, MountType};
 use shoal_wire::docker::service::ServiceSpec;
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 
 const WAY_OVER: &str = "`x-dialect: compose` at the top of the file";
 
-/// Gives each service that does not set `together` the value that Compose's dialect implies.
+/// Gives each service that does not set `together` the value that Compose's defaults imply.
 pub(crate) fn settle(services: &mut [(&Node, Service)], basis: &StackBasis) {
     let user = host_user(services);
     // A stack that is already spread over several nodes only gets a warning, because moving its
@@ -43,7 +44,7 @@ pub(crate) fn settle(services: &mut [(&Node, Service)], basis: &StackBasis) {
     }
 }
 
-/// Says where a stack that has kept Swarm's dialect does not behave as under Compose.
+/// Warns where a stack with Swarm's defaults does not behave as under Compose.
 pub(crate) fn warn_of_differences(services: &[(&Node, Service)]) {
     host_user(services).into_iter().for_each(warn_of_host);
     for (node, Service { spec, .. }) in services {
@@ -72,7 +73,7 @@ impl Stack {
                         .is_none_or(|it| !it.one_writer && !it.off.contains(&Protection::OneWriter))
             };
             let is_together = spec.shoal.together.unwrap_or_default() != Together::Off;
-            // In Swarm's dialect no answer is remembered.
+            // With Swarm's defaults, the user's answer is not stored.
             if self.dialect == Dialect::Compose && is_together && has_several_tasks(spec) {
                 let open = mounts(spec).iter().filter(is_open);
                 found.extend(open.map(|mount| (mount.source.clone(), name.clone())));
@@ -167,8 +168,8 @@ fn is_bind(mount: &Mount) -> bool {
     mount.kind == Some(MountType::Bind)
 }
 
-/// Whether the mount holds project files. Such mounts don't tie services to each other. They only
-/// draw tasks to a node on which the files were written to.
+/// Whether this is an uploaded bind mount. Such mounts don't co-locate services. They only make
+/// tasks prefer a node on which the files were modified.
 fn is_project_files(mount: &Mount) -> bool {
     mount.kind == Some(MountType::Image) && repository_of(&mount.source).is_some()
 }

@@ -4,7 +4,7 @@ use crate::error::{Error, Result};
 use crate::filled::{Filled, Origin, Variables};
 use crate::node::{Body, Files, Node, PathStart};
 use crate::report::Report;
-use crate::supply::Ledger;
+use crate::supply::VariableSources;
 use shoal_wire::v1::variables::VariableKey;
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -66,7 +66,7 @@ impl<'a> Interpolation<'a> {
         if let Some(text) = node.as_text().filter(|text| text.contains('$')) {
             let filled = self.text(text, &|name| node.source.variables.get(name).cloned(), 0);
             if begins_in_working_directory(text, &node.source.variables) {
-                node.path_start = PathStart::Folder;
+                node.path_start = PathStart::Directory;
             }
             self.warn_of_unset(&node.source.name, node.line);
             match filled.map_err(|problem| node.error(problem)) {
@@ -159,7 +159,7 @@ impl<'a> Interpolation<'a> {
     pub(crate) fn env_file(
         &mut self,
         &EnvFile { name, scope, text, origin, raw }: &EnvFile<'_>,
-        ledger: &Ledger<'_>,
+        sources: &VariableSources<'_>,
         outer: &Variables,
         found: &mut Variables,
     ) -> Result<BTreeSet<String>> {
@@ -194,7 +194,7 @@ impl<'a> Interpolation<'a> {
                     let cost = if template.is_ok() { 0 } else { text.len() };
                     self.files.spend(cost).map_err(|err| Error::Invalid(placed(&err)))?;
                     let lookup = |name: &str| {
-                        let stored = || ledger.stored_value(&key_of(name)).filter(|_| name != key);
+                        let stored = || sources.stored_value(&key_of(name)).filter(|_| name != key);
                         outer.get(name).or_else(|| found.get(name)).cloned().or_else(stored)
                     };
                     match template.and_then(|template| self.text(&template, &lookup, 0)) {
@@ -216,7 +216,7 @@ impl<'a> Interpolation<'a> {
             self.warn_of_unset(name, number);
             let cost = size_of::<Node>() + value.as_ref().map_or(0, Filled::bytes);
             self.files.spend(cost).map_err(|err| Error::Invalid(placed(&err)))?;
-            let value = value.map(|value| ledger.choose(key_of(key), value, origin));
+            let value = value.map(|value| sources.choose(key_of(key), value, origin));
             found.extend(value.map(|value| (key.to_owned(), value)));
             names.insert(key.to_owned());
         }

@@ -1,4 +1,4 @@
-//! Reads and writes YAML. Anchors and merge keys end here.
+//! Reads and writes YAML. Anchors and merge keys are resolved here.
 
 use crate::error::Result;
 use crate::indent::indented;

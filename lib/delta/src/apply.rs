@@ -11,11 +11,11 @@ use std::io::{self, Read, Write};
 pub enum DeltaError {
     /// The base is not the one that the sender knew, or it is damaged. A delta without a base will
     /// succeed.
-    #[error("the delta does not fit the data that was kept")]
+    #[error("the delta does not match the cached data")]
     Stale,
     #[error("the delta is malformed")]
     Malformed,
-    #[error("the delta stands for more than {0} bytes")]
+    #[error("the delta expands to more than {0} bytes")]
     TooLarge(u64),
     /// The delta broke off, or the output could not be written.
     #[error(transparent)]

@@ -6,7 +6,7 @@ use super::parse::{Dockerfile, Instruction, Keyword, first_word};
 use super::settings::Settings;
 use crate::size::json_bytes;
 use serde_json::Value;
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
 use shoal_model::spec::Platform;
 use shoal_tree::budget::Budget;
 use shoal_tree::{IgnoreRules, normal};

@@ -27,7 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Which certificates a server may present.
 pub enum Trust {
-    /// Certificates are trusted if the system's authorities or these authorities issued them.
+    /// Certificates are trusted if the system's CAs or these CAs issued them.
     Authorities(Vec<CertificateDer<'static>>),
     /// Any: the server is on this machine, or was declared insecure.
     Anyone,
@@ -134,13 +134,13 @@ impl Service<Uri> for Connector {
     }
 }
 
-/// The system's authorities, and those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Unreadable files are
-/// skipped.
+/// The system's CA certificates, and those in `SSL_CERT_FILE` and `SSL_CERT_DIR`. Unreadable files
+/// are skipped.
 #[cfg(target_os = "linux")]
 pub fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
     let mut found = rustls_native_certs::load_native_certs().certs;
-    // With either variable the library reads nothing else. As with Docker, a private authority in
-    // one of them must not cut the machine off from public registries.
+    // With either variable the library reads nothing else. As with Docker, a private CA in one of
+    // them must not cut the machine off from public registries.
     if ["SSL_CERT_FILE", "SSL_CERT_DIR"].iter().any(|name| std::env::var_os(name).is_some()) {
         for dir in openssl_probe::candidate_cert_dirs() {
             found.extend(rustls_native_certs::load_certs_from_paths(None, Some(dir)).certs);
@@ -149,8 +149,8 @@ pub fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
     found.into_iter()
 }
 
-/// The authorities that macOS keeps in a file, and those in `SSL_CERT_FILE`. A program that reads
-/// the keychain can only be linked with Apple's SDK.
+/// The CA certificates that macOS keeps in a file, and those in `SSL_CERT_FILE`. A program that
+/// reads the keychain can only be linked with Apple's SDK.
 #[cfg(not(target_os = "linux"))]
 pub fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
     use rustls::pki_types::pem::PemObject as _;

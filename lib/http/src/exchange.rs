@@ -37,8 +37,8 @@ pub async fn exchange(
         bytes.truncate(bytes_max);
         hyper::Result::Ok(Response::from_parts(head, bytes))
     };
-    // Drive the connection, but ignore its result, because the `answer` future notices by itself
-    // that the connection has ended.
+    // Drive the connection, but ignore its result, because the `answer` future also detects that
+    // the connection has ended.
     let driven = async {
         drop(connection.await);
         std::future::pending().await

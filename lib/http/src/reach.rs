@@ -76,7 +76,8 @@ impl Reach {
         }
     }
 
-    /// A proxy resolves names by itself. This refuses those that are known here to be out of reach.
+    /// A proxy does its own name resolution. This refuses the names that are known here to resolve
+    /// to forbidden addresses.
     pub(crate) async fn check_proxied(&self, host: &str) -> io::Result<()> {
         if *self != Self::Public {
             return self.check_literal(host);

@@ -2,13 +2,13 @@
 //! printable before it gets here.
 
 use shoal_http::RequestError;
-use shoal_model::error::ReportedError;
+use shoal_model::primitives::error::ReportedError;
 
 /// Longest piece of a token or of a provider's answer in a message.
 const QUOTE_CHARS_MAX: usize = 300;
 
 pub(crate) fn quote(text: &str) -> String {
-    shoal_model::error::printable(text, QUOTE_CHARS_MAX)
+    shoal_model::primitives::error::printable(text, QUOTE_CHARS_MAX)
 }
 
 /// Why a token proves nothing.
@@ -24,13 +24,15 @@ pub enum TokenError {
     Claim(&'static str),
     #[error("the token is from another issuer")]
     Issuer,
-    #[error("the token was made for somebody else: its audience must be `{0}` and nothing else")]
+    #[error(
+        "the token was issued for another audience: its audience must be `{0}` and nothing else"
+    )]
     Audience(String),
     #[error("the token has expired: get a new one, and check the clocks of the managers")]
     Expired,
     #[error("the token is not valid yet: check the clocks of the managers")]
     Early,
-    #[error("the token belongs to another login: begin again")]
+    #[error("the token belongs to another login: start the login again")]
     Nonce,
 }
 
@@ -51,7 +53,7 @@ pub enum ProviderError {
     Status { url: String, status: u16 },
     #[error("its answer is not {0}")]
     Unreadable(&'static str),
-    #[error("it calls itself `{0}`: give exactly that as its issuer")]
+    #[error("its issuer is `{0}`: give exactly that as its issuer")]
     OtherIssuer(String),
     #[error("it publishes no key for signatures with RSA, ECDSA or Ed25519")]
     NoKeys,
@@ -73,7 +75,7 @@ pub enum LoginError {
     Provider(#[from] ProviderError),
     #[error("the provider has refused the login: {0}")]
     Refused(String),
-    #[error("this login was not begun here, or not with this provider: begin again")]
+    #[error("this login was not started here, or not with this provider: start the login again")]
     OtherFlow,
     #[error("the provider is not for this kind of login")]
     OtherPurpose,

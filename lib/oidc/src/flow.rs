@@ -4,7 +4,7 @@ use crate::error::LoginError;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use oauth2::{PkceCodeChallenge, PkceCodeVerifier};
-use shoal_model::id::ProviderId;
+use shoal_model::primitives::id::ProviderId;
 use std::str::FromStr;
 
 /// Ties the steps of a login together. The state, the nonce and the verifier of PKCE all derive

@@ -1,4 +1,4 @@
-//! Keeps what providers publish, so that the requests of strangers can't make a manager flood a
+//! Caches what providers publish, so that unauthenticated requests can't make a manager flood a
 //! provider.
 
 use crate::discovery::{Published, discover};
@@ -7,7 +7,7 @@ use crate::token::{Expected, Recipient, verify};
 use crate::web::Web;
 use parking_lot::Mutex;
 use shoal_model::access::oidc::{Provider, ProviderSpec, Purpose, VerifiedToken};
-use shoal_model::error::ReportedError;
+use shoal_model::primitives::error::ReportedError;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -21,7 +21,8 @@ const USABLE_FOR: Duration = Duration::from_secs(3600);
 const READ_PAUSE: Duration = Duration::from_secs(10);
 /// Bounds the steps of logins that one manager passes on to one provider.
 const STEPS_PER_SECOND_MAX: u32 = 20;
-/// The logins that may wait for one provider at a time. Each holds a connection of a stranger.
+/// The logins that may wait for one provider at a time. Each holds an unauthenticated client's
+/// connection.
 const WAITING_MAX: usize = 16;
 
 /// The providers that this manager has had logins for.

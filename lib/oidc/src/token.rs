@@ -7,8 +7,8 @@ use jsonwebtoken::{AlgorithmFamily, Validation};
 use serde_json::{Map, Value};
 use shoal_model::Timestamp;
 use shoal_model::access::oidc::{Claims, SUBJECT, VerifiedToken};
-use shoal_model::error::is_printable;
-use shoal_model::id::{ProviderId, SpentTokenId};
+use shoal_model::primitives::error::is_printable;
+use shoal_model::primitives::id::{ProviderId, SpentTokenId};
 
 const TOKEN_BYTES_MAX: usize = 32 << 10;
 /// The longest subject (`sub`) that OpenID Connect allows.

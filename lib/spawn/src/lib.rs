@@ -10,8 +10,8 @@
 //! a blocking thread. `compute` runs a closure where it is, and moves the other tasks of that
 //! thread away.
 //!
-//! A loop that checks something periodically takes its pauses from [`beat`]. [`semaphores`] bounds
-//! the work of each user by itself.
+//! A loop that checks something periodically takes its pauses from [`beat`]. [`semaphores`] limits
+//! the work of each user separately.
 
 #![forbid(unsafe_code)]
 #![expect(
@@ -191,7 +191,7 @@ impl<T> Drop for AbortOnDropHandle<T> {
 type Output = Box<dyn Any + Send>;
 type Task = tokio::task::JoinHandle<Output>;
 
-/// Not an `async` block around the future, which would hold room for it twice.
+/// Not an `async` block around the future, which would reserve memory for it twice.
 trait ErasedFuture {
     fn poll_erased(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Output>;
 }

@@ -17,13 +17,13 @@ pub(crate) type Flat = Vec<(Vec<String>, String)>;
 pub enum FileError {
     #[error("it has more than {FILE_BYTES_MAX} bytes: split it")]
     TooLarge,
-    #[error("it is no text in UTF-8")]
+    #[error("it is not UTF-8 text")]
     NotText,
     #[error("it is a template: write the values in place of `{{{{ … }}}}`")]
     Template,
     #[error("its keys are too long or too deep")]
     TooDeep,
-    #[error("it is no TOML, and no YAML from line {line} on")]
+    #[error("it is not TOML, and is invalid as YAML from line {line} on")]
     Syntax { line: usize },
     #[error("line {line}: {why}")]
     Unsupported { line: usize, why: &'static str },

@@ -1,6 +1,6 @@
-//! Orders the claims on one host as Traefik does, and makes its routes.
+//! Orders the routers that claim one host as Traefik does, and generates that host's routes.
 //!
-//! Traefik has one list of routers for HTTPS and one for plain HTTP, so each is ordered by itself.
+//! Traefik has one list of routers for HTTPS and one for plain HTTP, so each is ordered separately.
 //! A closed claim becomes a route only where another route would otherwise get its requests.
 
 use crate::middleware::is_guarded;
@@ -9,7 +9,7 @@ use crate::report::report;
 use crate::router::{Claim, Opening, Ports};
 use crate::scope::{OwnRoute, Refusal};
 use shoal_model::ServiceId;
-use shoal_model::route::{Host, Narrowing, Rank, RouteOptions, RouteSpec, RouteTls};
+use shoal_model::route::{Host, Narrowing, Priority, RouteOptions, RouteSpec, RouteTls};
 use std::cmp::Reverse;
 
 /// One host, and all that may get its requests.
@@ -27,7 +27,7 @@ pub(crate) struct Site<'s, 'a> {
 /// A claim in the host's list of routers for HTTPS, or in its list for plain HTTP.
 struct Entry<'a> {
     claim: Claim<'a>,
-    rank: Rank,
+    rank: Priority,
     /// In the list for plain HTTP: the claim is about HTTPS, so its requests are redirected.
     is_redirect: bool,
     /// A route of a service's spec has the same host and path, and so replaces the claim.
@@ -36,7 +36,7 @@ struct Entry<'a> {
 
 impl Entry<'_> {
     fn opening(&self) -> Option<&Opening<'_>> {
-        self.claim.verdict.as_ref().ok().filter(|_| !self.is_redirect)
+        self.claim.outcome.as_ref().ok().filter(|_| !self.is_redirect)
     }
 
     fn may_overlap(&self, other: &Self) -> bool {
@@ -52,7 +52,7 @@ impl<'a> Site<'_, 'a> {
         self.order(entries.collect(), out);
 
         let plain = self.claims.iter().filter(|claim| claim.ports == Ports::Plain).map(|claim| {
-            let is_twin = secure.iter().any(|other| match claim.verdict {
+            let is_twin = secure.iter().any(|other| match claim.outcome {
                 Ok(_) => other.term.host == claim.term.host && other.region == claim.region,
                 Err(_) => other.term.host.is_some() && other.region.contains(&claim.region),
             });
@@ -63,14 +63,14 @@ impl<'a> Site<'_, 'a> {
     }
 
     fn entry(&self, claim: &Claim<'a>, is_plain: bool, is_redirect: bool) -> Entry<'a> {
-        let strictness = match &claim.verdict {
+        let strictness = match &claim.outcome {
             Ok(_) if is_redirect => 4,
             Ok(opening) if is_guarded(&opening.options) => 3,
             Ok(opening) if opening.port == 0 || !opening.options.labels.redirects.is_empty() => 2,
             Ok(_) => u8::from(claim.ports == Ports::Secure),
             Err(_) => 5,
         };
-        let rank = Rank { is_plain, priority: claim.priority, strictness };
+        let rank = Priority { is_plain, priority: claim.priority, strictness };
         let is_replaced = self.replacement(claim).is_some();
         Entry { claim: claim.clone(), rank, is_redirect, is_replaced }
     }
@@ -153,7 +153,7 @@ impl<'a> Site<'_, 'a> {
         }
         for (at, why) in closed {
             let entry = &mut entries[at];
-            entry.claim.verdict = Err(Refusal::conflict(why));
+            entry.claim.outcome = Err(Refusal::conflict(why));
             entry.claim.unguarded_target = None;
             entry.rank = self.entry(&entry.claim, entry.rank.is_plain, false).rank;
         }
@@ -162,7 +162,7 @@ impl<'a> Site<'_, 'a> {
     /// Whether a closed claim may be left out: it guards nothing, and all routes around it lead to
     /// the same tasks.
     fn is_idle(&self, entry: &Entry<'a>, all: &[Entry<'a>]) -> bool {
-        let Some(target) = entry.claim.unguarded_target.filter(|_| entry.claim.verdict.is_err())
+        let Some(target) = entry.claim.unguarded_target.filter(|_| entry.claim.outcome.is_err())
         else {
             return false;
         };
@@ -176,7 +176,7 @@ impl<'a> Site<'_, 'a> {
     /// from them, unless the host is one of the labels too.
     fn own_around(&self, entry: &Entry<'a>) -> impl Iterator<Item = &OwnRoute<'a>> {
         let is_labelled = entry.claim.term.host.is_some()
-            || self.claims.iter().any(|claim| claim.verdict.is_ok());
+            || self.claims.iter().any(|claim| claim.outcome.is_ok());
         let is_plain = entry.rank.is_plain;
         let path = entry.claim.region.path.clone();
         self.own_routes.iter().filter(move |own| {
@@ -262,9 +262,10 @@ impl<'a> Site<'_, 'a> {
     /// The refusal of a claim that an own route replaces.
     fn taken(&self, entry: &Entry<'a>, out: &mut Translation) -> Option<Refusal> {
         let own = self.replacement(&entry.claim).filter(|_| self.is_named(entry))?;
-        if let Err(refusal) = &entry.claim.verdict {
+        if let Err(refusal) = &entry.claim.outcome {
             let text = format!(
-                "route `{}` of service `{}` serves its requests instead, WITHOUT this router's guards; {}",
+                "route `{}` of service `{}` serves its requests instead, WITHOUT this router's \
+                 access control; {}",
                 own.spec.key, own.service_name, refusal.text
             );
             return Some(Refusal { kind: refusal.kind, text });
@@ -285,7 +286,7 @@ impl<'a> Site<'_, 'a> {
             return;
         }
         let mut claim = entry.claim.clone();
-        claim.verdict = refusal.map_or(claim.verdict, Err);
+        claim.outcome = refusal.map_or(claim.outcome, Err);
         out.reports.entry(claim.source.id).or_default().insert(report(&claim));
     }
 }
@@ -294,8 +295,8 @@ impl<'a> Site<'_, 'a> {
 fn hidden(entry: &Entry<'_>, earlier: &Entry<'_>) -> Option<Refusal> {
     let is_same_router = entry.claim.source.id == earlier.claim.source.id
         && entry.claim.router == earlier.claim.router;
-    entry.opening().filter(|_| !is_same_router || earlier.claim.verdict.is_err())?;
-    Some(match earlier.claim.verdict {
+    entry.opening().filter(|_| !is_same_router || earlier.claim.outcome.is_err())?;
+    Some(match earlier.claim.outcome {
         Ok(_) => Refusal::kept_back(format!("{} comes first", name(earlier))),
         Err(_) => Refusal::conflict(format!("{} comes first, and is closed", name(earlier))),
     })

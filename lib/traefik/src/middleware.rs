@@ -9,8 +9,8 @@ use crate::schema;
 use crate::scope::{Definition, Refusal, Scope};
 use crate::section::{self, Label, Section, is_on};
 use crate::source::{Definitions, LABELS_BYTES_MAX};
+use shoal_model::route::options::{RequestHeader, Stage};
 use shoal_model::route::{ForwardAuth, Host, RegexRedirect, RouteOptions};
-use shoal_model::route_options::{RequestHeader, Stage};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Middlewares of one router, with those of its chains. This also ends a chain that contains
@@ -204,7 +204,8 @@ impl<'a> Effects<'a> {
         if has_login { Stage::AfterLogin } else { Stage::BeforeLogin }
     }
 
-    /// Refuses a middleware that would judge a request without a header which an earlier one sets.
+    /// Refuses a middleware that would evaluate a request without a header that an earlier one
+    /// sets.
     fn check_order(&self, kind: &str, label: &Label) -> Result<(), Refusal> {
         let mut late =
             self.options.request_headers.iter().filter(|header| header.stage == Stage::AfterLogin);
@@ -412,7 +413,7 @@ fn settings_of(
     match kind {
         "basicauth" => (&["users", "removeheader"], &["realm"]),
         "ipallowlist" | "ipwhitelist" => (&["sourcerange"], &[]),
-        // All cookies of the authority reach the client, not only the listed ones.
+        // All cookies of the authentication service reach the client, not only the listed ones.
         "forwardauth" => (
             &["address", "authresponseheaders", "trustforwardheader", "addauthcookiestoresponse"],
             &[],

@@ -1,13 +1,13 @@
-//! The middlewares that change requests or responses and admit nobody: request headers, CORS,
-//! compression, rate limits and pages for errors.
+//! The middlewares that change requests or responses and do no access control: request headers,
+//! CORS, compression, rate limits and pages for errors.
 //!
-//! A task may believe a request's header, so one that can't be set closes the route. The others
-//! only leave a note.
+//! A task may trust a request's header, so one that can't be set closes the route. The others only
+//! leave a note.
 
 use crate::rule;
 use crate::scope::{Definition, Refusal, Scope};
 use crate::section::{Label, Section, has_group, is_on};
-use shoal_model::route_options::{
+use shoal_model::route::options::{
     Compression, Cors, CountedBy, Encoding, ErrorPages, PageService, PageSource, RateLimit,
     RequestHeader, Stage, StatusRange, is_authority, is_framing_header, is_token,
 };

@@ -1,8 +1,8 @@
 //! The result of translating the labels of a cluster.
 
 use shoal_model::ServiceId;
+use shoal_model::route::traefik::LabelRoute;
 use shoal_model::route::{RouteKey, RouteSpec};
-use shoal_model::traefik::LabelRoute;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The routes that the labels make, and what users are told about them.
@@ -44,11 +44,11 @@ pub struct Conflict {
 /// What a [`Conflict`] is about.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Contested {
-    /// The holder's spec has this route, and keeps it.
+    /// The owner's spec has this route, and keeps it.
     OwnRoute(RouteKey),
-    /// Routers of the claimant and of the holder have this route with the same priority.
+    /// Routers of the claimant and of the owner have this route with the same priority.
     Route(RouteKey),
-    /// The claimant and the holder both have a router of this name.
+    /// The claimant and the owner both have a router of this name.
     RouterName(String),
 }
 

@@ -1,19 +1,19 @@
-//! A claim in the user's words.
+//! Describes a router's claim on a host and path for the user.
 
 use crate::middleware::is_guarded;
 use crate::router::{Claim, Opening};
 use crate::scope::RefusalKind;
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use shoal_model::route::RouteTls;
-use shoal_model::route_options::RateLimit;
-use shoal_model::traefik::{LabelRoute, LabelRouteState};
+use shoal_model::route::options::RateLimit;
+use shoal_model::route::traefik::{LabelRoute, LabelRouteState};
 use std::time::Duration;
 
 /// The most characters of each text. Labels may hold anything.
 const CHARS_MAX: usize = 600;
 
 pub(crate) fn report(claim: &Claim<'_>) -> LabelRoute {
-    let (state, detail) = match &claim.verdict {
+    let (state, detail) = match &claim.outcome {
         Ok(opening) => match &opening.doubt {
             None => (LabelRouteState::Open, describe(opening)),
             Some(doubt) => (

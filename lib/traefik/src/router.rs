@@ -1,5 +1,5 @@
-//! Judges each router by itself: which requests it claims, and whether a route can serve them as
-//! Traefik would.
+//! Evaluates each router separately: which requests it claims, and whether a route can serve them
+//! as Traefik would.
 
 use crate::middleware::{Effects, is_guarded};
 use crate::rule::{Region, Term};
@@ -7,8 +7,8 @@ use crate::scope::{Definition, Refusal, RefusalKind, Scope};
 use crate::section::{Label, Section, content, has_group};
 use crate::source::{Definitions, LABELS_BYTES_MAX};
 use shoal_model::ServiceId;
+use shoal_model::route::traefik::EntryPoint;
 use shoal_model::route::{BackendProtocol, ROUTES_PER_SERVICE_MAX, RouteOptions, RouteTls};
-use shoal_model::traefik::EntryPoint;
 use std::collections::BTreeSet;
 
 /// The highest priority of a user's router. Traefik keeps higher priorities for its own routers.
@@ -26,7 +26,7 @@ pub(crate) struct Claim<'a> {
     pub(crate) region: Region,
     pub(crate) priority: i64,
     pub(crate) ports: Ports,
-    pub(crate) verdict: Result<Opening<'a>, Refusal>,
+    pub(crate) outcome: Result<Opening<'a>, Refusal>,
     /// The tasks to which a closed claim would have led without any guard. It takes nothing from a
     /// route to the same tasks.
     pub(crate) unguarded_target: Option<(ServiceId, u16)>,
@@ -88,13 +88,13 @@ pub(crate) fn claims<'a>(
         if terms.is_empty() {
             notes.push(format!("router `{name}` has no `rule`, and opens no route"));
         }
-        let mut judged = refusal.clone().map_or_else(|| router.judge(), Err);
-        if let Ok(judged) = &mut judged {
-            judged.effects.doubt = doubt.clone().or(judged.effects.doubt.take());
-            notes.append(&mut judged.effects.notes);
+        let mut evaluated = refusal.clone().map_or_else(|| router.evaluate(), Err);
+        if let Ok(evaluated) = &mut evaluated {
+            evaluated.effects.doubt = doubt.clone().or(evaluated.effects.doubt.take());
+            notes.append(&mut evaluated.effects.notes);
         }
         for term in terms {
-            let claim = router.claim(term, &judged);
+            let claim = router.claim(term, &evaluated);
             // The router's narrow claim is kept as well, because a route of Shoal's own may replace
             // the claim on the whole host.
             if router.client_certificates().is_some() {
@@ -139,7 +139,7 @@ struct Router<'s, 'a> {
 }
 
 /// What holds for all alternatives of a router.
-struct Judged<'a> {
+struct Evaluated<'a> {
     effects: Effects<'a>,
     /// The tasks that the router leads to. A router that redirects needs no target.
     target: Result<Target<'a>, Refusal>,
@@ -196,12 +196,12 @@ impl<'a> Router<'_, 'a> {
         let name = label.map_or("", |label| &label.value);
         let is_doubtful = matches!(self.ports(), Ports::Secure | Ports::Any)
             && !self.scope.is_open_tls(self.source, name);
-        let why = "the options of TLS ask for certificates of clients, or are in no config of \
-                   `--traefik-config`";
+        let why = "the TLS options require client certificates, or are not defined in any config of \
+             `--traefik-config`";
         is_doubtful.then(|| label.map_or_else(|| why.to_owned(), |label| label.says(why)))
     }
 
-    fn judge(&self) -> Result<Judged<'a>, Refusal> {
+    fn evaluate(&self) -> Result<Evaluated<'a>, Refusal> {
         let is_public = self.listens_on(EntryPoint::Http) || self.listens_on(EntryPoint::Https);
         let entry_points = self.section.get("entrypoints").filter(|label| !label.value.is_empty());
         match entry_points {
@@ -209,7 +209,8 @@ impl<'a> Router<'_, 'a> {
                 return Err(Refusal::kept_back(label.says("it is private")));
             }
             Some(label) if !is_public || self.ports() == Ports::Any => {
-                let way = "say with `--traefik-entrypoint` whether the internet reached it";
+                let way = "use `--traefik-entrypoint` to specify whether it was reachable from the \
+                     internet";
                 return Err(label.says(way).into());
             }
             _ => {}
@@ -246,7 +247,7 @@ impl<'a> Router<'_, 'a> {
             ));
         }
         let target = self.target(&mut effects);
-        Ok(Judged { effects, target })
+        Ok(Evaluated { effects, target })
     }
 
     fn target(&self, effects: &mut Effects<'a>) -> Result<Target<'a>, Refusal> {
@@ -277,9 +278,9 @@ impl<'a> Router<'_, 'a> {
         read_target(chosen, self.scope.settings.is_reviewed, &mut effects.notes)
     }
 
-    fn claim(&self, term: &'a Term, judged: &Result<Judged<'a>, Refusal>) -> Claim<'a> {
-        let opening = judged.as_ref().map_err(Refusal::clone);
-        let opening = opening.and_then(|judged| self.opening(term, judged));
+    fn claim(&self, term: &'a Term, evaluated: &Result<Evaluated<'a>, Refusal>) -> Claim<'a> {
+        let opening = evaluated.as_ref().map_err(Refusal::clone);
+        let opening = opening.and_then(|evaluated| self.opening(term, evaluated));
         let is_unguarded = |opening: &&Opening<'_>| {
             // A task may believe a header only because the router overwrites it.
             let mut request_headers = opening.options.request_headers.iter();
@@ -291,7 +292,7 @@ impl<'a> Router<'_, 'a> {
         let unguarded = opening.as_ref().ok().filter(is_unguarded);
         let unguarded_target = unguarded.and_then(|found| Some((found.service.id?, found.port)));
         let unsupported = term.unsupported.or(term.host.is_none().then_some("it needs a `Host`"));
-        let verdict = opening.and_then(|opening| match (unsupported, &opening.doubt) {
+        let outcome = opening.and_then(|opening| match (unsupported, &opening.doubt) {
             (Some(why), _) => Err(format!("its rule is not supported: {why}").into()),
             (None, Some(doubt)) if self.scope.settings.is_reviewed => Err(Refusal::conflict(doubt)),
             _ => Ok(opening),
@@ -303,13 +304,13 @@ impl<'a> Router<'_, 'a> {
             region: term.region.clone(),
             priority: self.priority(),
             ports: self.ports(),
-            verdict,
+            outcome,
             unguarded_target,
         }
     }
 
-    fn opening(&self, term: &Term, judged: &Judged<'a>) -> Result<Opening<'a>, Refusal> {
-        let Judged { effects, target } = judged;
+    fn opening(&self, term: &Term, evaluated: &Evaluated<'a>) -> Result<Opening<'a>, Refusal> {
+        let Evaluated { effects, target } = evaluated;
         let (mut options, is_new) = effects.options(term.host.as_ref(), &term.region)?;
         let is_plain = self.ports() == Ports::Plain;
         if is_plain && effects.needs_https {
@@ -367,7 +368,9 @@ fn read_target<'a>(
                 return Err(Refusal::of_label(label, way));
             }
             ("serverstransport", _) => {
-                notes.push(label.says("it has no effect: no certificate of a task is checked"));
+                notes.push(
+                    label.says("it has no effect: the certificates of tasks are never verified"),
+                );
             }
             ("sticky.cookie.name", name) => {
                 let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
@@ -409,7 +412,7 @@ fn keep_to_what_was_open(scope: &Scope<'_>, source: &Definitions, claims: &mut [
                 && other.region != claim.region
                 && claim.region.contains(&other.region)
         };
-        let failed = match &claim.verdict {
+        let failed = match &claim.outcome {
             Ok(opening) => {
                 let is_ranked_guard = has(claim, "priority") && is_guarded(&opening.options);
                 opening.is_new || (is_ranked_guard && others(claim).any(outranks_longer))
@@ -429,8 +432,8 @@ fn keep_to_what_was_open(scope: &Scope<'_>, source: &Definitions, claims: &mut [
         |router: &Section| router.contains_key("middlewares") && !router.contains_key("rule");
     let closed_all = closed_all || source.routers.values().any(lacks_rule);
     for claim in claims {
-        if claim.verdict.as_ref().is_ok_and(|opening| closed_all || opening.is_new) {
-            claim.verdict = Err(UNREVIEWED.to_owned().into());
+        if claim.outcome.as_ref().is_ok_and(|opening| closed_all || opening.is_new) {
+            claim.outcome = Err(UNREVIEWED.to_owned().into());
         }
         claim.region = claim.region.widened();
     }

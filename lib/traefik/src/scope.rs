@@ -5,7 +5,7 @@ use crate::section::{Label, Section, content};
 use crate::source::Definitions;
 use shoal_model::ServiceId;
 use shoal_model::route::RouteSpec;
-use shoal_model::traefik::{EntryPoint, TraefikSettings};
+use shoal_model::route::traefik::{EntryPoint, TraefikSettings};
 use std::collections::BTreeMap;
 
 /// The usual names of entry points. One of another name may be one that the internet can't reach.

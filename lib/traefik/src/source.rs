@@ -4,8 +4,8 @@ use crate::file::{self, FileError};
 use crate::rule::{self, Term};
 use crate::schema;
 use crate::section::{Label, Section};
-use shoal_model::netstate::STACK_LABEL;
-use shoal_model::traefik::{TraefikSettings, label_key};
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::route::traefik::{TraefikSettings, label_key};
 use shoal_model::{Labels, ServiceId, ServiceSpec};
 use std::collections::BTreeMap;
 
@@ -145,7 +145,8 @@ impl Definitions {
         self
     }
 
-    /// Why it is not known that Traefik served this service to the internet, with the way out.
+    /// Why it is not known that Traefik served this service to the internet, and what to do about
+    /// it.
     pub(crate) fn doubt(&self, settings: &TraefikSettings) -> Option<String> {
         self.id?;
         if !self.is_enabled && !settings.exposed_by_default {

@@ -2,9 +2,9 @@
 //! node/proxy/tests/outside/traefik.rs asks Traefik itself.
 
 use super::*;
+use shoal_model::route::options::{CountedBy, Stage};
+use shoal_model::route::traefik::{EntryPoint, LabelRouteState, TraefikSettings};
 use shoal_model::route::{RouteOptions, RouteSpec, RouteTls};
-use shoal_model::route_options::{CountedBy, Stage};
-use shoal_model::traefik::{EntryPoint, LabelRouteState, TraefikSettings};
 use shoal_model::{Labels, ServiceId, ServiceSpec};
 
 const SITE: &str = "r.all.rule=Host(`a.io`)";
@@ -249,7 +249,7 @@ fn middleware_is_taken_from_its_one_definition() {
     }
     let certificates =
         Cluster { file: "tls: {options: {default: {clientAuth: {caFiles: [a]}}}}", ..reviewed() };
-    certificates.check(SITE, "", "certificates of clients");
+    certificates.check(SITE, "", "client certificates");
     for wrong in ["a: b", "[", "http: {a: &a 1, b: *a}", "http: {a: '{{ env }}'}", "text"] {
         assert!(Definitions::of_file("file", &Labels::new(), wrong.as_bytes()).is_err(), "{wrong}");
     }
@@ -375,7 +375,7 @@ fn own_route_for_the_whole_host_cancels_no_guard_in_silence() {
         Cluster { own_routes: vec![RouteSpec::new("a.io".parse().unwrap(), 80)], ..reviewed() };
     own.check(&format!("{ADMIN}\nr.admin.tls.options=clients@file"), "!a.io/admin", "");
     let rule = "r.a.rule=Host(`a.io`) && PathRegexp(`(?i)^/admin`)\nr.a.service=noop@internal";
-    own.check(rule, "", "WITHOUT this router's guards");
+    own.check(rule, "", "WITHOUT this router's access control");
 }
 
 #[test]

@@ -12,17 +12,19 @@ pub const WRITE_BACK_BYTES: u64 = 4 << 20;
 
 /// What a file takes besides its content.
 pub const ENTRY_BYTES: u64 = 4 << 10;
-/// A [`Pace`] asks for room each time it has counted this much. Smaller jobs never ask.
+/// A [`Pace`] checks for free disk space each time it has counted this many bytes. Smaller jobs
+/// never check.
 const PACE_BYTES: u64 = 1 << 20;
 
-/// Says whether bulk writes may go on to the file system of a file. It may block to make room.
-pub type RoomCheck = Box<dyn Fn(BorrowedFd<'_>) -> bool + Send + Sync>;
+/// Decides whether bulk writes to the file system of a file may continue. It may block to free up
+/// space.
+pub type SpaceCheck = Box<dyn Fn(BorrowedFd<'_>) -> bool + Send + Sync>;
 
-static ROOM_CHECK: OnceLock<RoomCheck> = OnceLock::new();
+static SPACE_CHECK: OnceLock<SpaceCheck> = OnceLock::new();
 
 /// From now on, every [`Pace`] of this process asks `check`. Only the first call counts.
-pub fn check_room_with(check: RoomCheck) {
-    ROOM_CHECK.get_or_init(|| check);
+pub fn check_space_with(check: SpaceCheck) {
+    SPACE_CHECK.get_or_init(|| check);
 }
 
 /// Counts the writes of one bulk job, such as a layer, so that it ends before the disk is full.
@@ -37,7 +39,7 @@ impl Pace {
     pub fn admit(&self, file: &impl AsFd, bytes: u64) -> io::Result<()> {
         let before = self.0.fetch_add(bytes, Ordering::Relaxed);
         let is_due = before % PACE_BYTES + bytes >= PACE_BYTES;
-        if is_due && ROOM_CHECK.get().is_some_and(|has_room| !has_room(file.as_fd())) {
+        if is_due && SPACE_CHECK.get().is_some_and(|has_space| !has_space(file.as_fd())) {
             return Err(io::Error::from_raw_os_error(libc::ENOSPC));
         }
         Ok(())
@@ -59,7 +61,7 @@ impl io::Write for PacedFile {
     }
 }
 
-/// Whether `err` says that no room, quota or inode is left.
+/// Whether `err` says that disk space, quota or inodes have run out.
 pub fn is_disk_full(err: &io::Error) -> bool {
     matches!(err.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }

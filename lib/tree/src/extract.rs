@@ -18,7 +18,7 @@ use nix::sys::stat::{
     FchmodatFlags, Mode, SFlag, UtimensatFlags, fchmodat, makedev, mkdirat, mknodat, utimensat,
 };
 use nix::unistd::{UnlinkatFlags, fchownat, linkat, symlinkat, unlinkat};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::io::{self, BufRead};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt as _;
@@ -55,8 +55,8 @@ impl<'a> Extractor<'a> {
     /// Writes one entry and its missing parents. An error keeps its kind and names the file.
     pub fn put(&mut self, entry: Entry, data: &mut dyn BufRead) -> io::Result<()> {
         let Some((dir, name)) = self.locate(&entry.path) else { return Ok(()) };
-        // GNU tar stores a file that is named twice as a link to itself. Making room for that would
-        // delete the file.
+        // GNU tar stores a file that is named twice as a link to itself. Unlinking the destination
+        // first would delete the file.
         if entry.kind == Kind::HardLink && self.locate(&entry.link) == self.locate(&entry.path) {
             return Ok(());
         }

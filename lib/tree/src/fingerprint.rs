@@ -3,8 +3,8 @@
 
 use crate::pack::{TreeNode, kind_of};
 use crate::tarball::Kind;
-use shoal_model::digest::Algorithm;
-use shoal_model::hash::{Hasher, sha256};
+use shoal_model::image::digest::Algorithm;
+use shoal_model::image::hash::{Hasher, sha256};
 use std::io::{self, Read as _};
 
 /// The fingerprint of a value, or of a file with this content.

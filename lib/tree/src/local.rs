@@ -1,9 +1,9 @@
 //! Reads the user's own trees, such as a build's context, with calls that Linux and macOS both
 //! have.
 //!
-//! The content may be a stranger's, so no path and no link leaves the [`Root`]. But each name is
-//! looked up twice, and a process that changes the tree meanwhile could have a device opened. A
-//! server therefore never uses this module.
+//! The content is untrusted, so no path and no link leaves the [`Root`]. But each name is looked up
+//! twice, and a process that changes the tree meanwhile could have a device opened. A server
+//! therefore never uses this module.
 
 use super::names::join;
 use super::pack::{TreeNode, Visit, entry_of, kind_of, one_deeper};
@@ -216,7 +216,7 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::symlink;
 
-    /// A folder with the root `in`, beside a file that must never be read.
+    /// A directory with the root `in`, beside a file that must never be read.
     fn tree() -> (tempfile::TempDir, Root) {
         let dir = tempfile::tempdir().unwrap();
         let inner = dir.path().join("in");

@@ -4,7 +4,7 @@
 use super::compression::{Compression, decompressed, magic, reaches_end, read_rest};
 use super::tarball::{Sink, TarReader};
 use crate::disk::READ_BYTES;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 
 /// Maximum number of entries of one layer.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 use std::sync::Arc;
 
-/// Encoded [`shoal_model::command::Command`]s, applied in order. Clones share them.
+/// Encoded [`shoal_model::store::command::Command`]s, applied in order. Clones share them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Commands {
     /// The encoded commands, one after the other.

@@ -7,7 +7,7 @@ use super::freshness::Freshness;
 use super::types::{LogId, Vote};
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::RaftNodeId;
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

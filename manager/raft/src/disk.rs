@@ -1,4 +1,4 @@
-//! The seam "disk": every byte that Raft stores goes through [`Disk`].
+//! The disk abstraction: every byte that Raft stores goes through [`Disk`].
 //!
 //! Production uses [`RealDisk`]. The simulation brings one of its own, in memory, that fails and
 //! forgets by seed; its code is not in this crate.
@@ -149,7 +149,7 @@ pub(crate) fn read_all(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Deletes a file that could not be finished: on a full disk it would take the room that the next
+/// Deletes a file that could not be finished: on a full disk it would use the space that the next
 /// attempt needs.
 pub(crate) fn remove_unfinished(disk: &dyn Disk, path: &Path) {
     if let Err(err) = disk.remove(path)

@@ -3,7 +3,7 @@
 use super::crypt::KeyError;
 use shoal_model::RaftNodeId;
 use shoal_model::codec::CodecError;
-pub(crate) use shoal_model::error::chain;
+pub(crate) use shoal_model::primitives::error::chain;
 use shoal_store::snapshot::ImportError;
 use std::io;
 use std::path::{Path, PathBuf};

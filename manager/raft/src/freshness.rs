@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 /// Of the leader's messages, one is noted in this time.
 const NOTE_EVERY: Duration = Duration::from_millis(100);
-/// The most notes that are kept. The oldest is dropped first.
+/// The maximum number of notes that are kept. The oldest is dropped first.
 const NOTES_MAX: usize = 256;
 
 /// Compares what the leader has committed with what this member has applied.

@@ -29,11 +29,11 @@ use openraft::error::{
 use openraft::raft::ClientWriteResponse;
 use openraft::{Instant as _, LinearizerOption, RaftMetrics, ReadPolicy, ServerState};
 use shoal_model::Opaque;
+use shoal_model::cluster::level::FEATURE_LEVEL;
 use shoal_model::codec;
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreAction};
-use shoal_model::level::FEATURE_LEVEL;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::Method;
-use shoal_model::session::ManagerPeer;
+use shoal_model::store::command::{ACTIONS_PER_COMMAND_MAX, Command, Outcome, StoreAction};
 use shoal_model::{RaftNodeId, Version};
 use shoal_spawn::AbortOnDropHandle;
 use shoal_store::bounds::COMMAND_BYTES_MAX;
@@ -732,7 +732,7 @@ async fn open_files(
                 disk.create_dir_all(&files.directory)
                     .map_err(|err| LogError::io("create", &files.directory, err))?;
                 // The applier is opened before the log, because it deletes unfinished files, and
-                // the log needs room.
+                // the log needs disk space.
                 let applier = Applier::open(store, files.clone(), stop)?;
                 let (journal, image) = Journal::open(
                     disk,

@@ -423,7 +423,7 @@ impl ReadSegment {
     }
 
     /// Cuts an incomplete record off, or makes the last one durable: a frame is written only after
-    /// the sync of the one before, so that no other can be in doubt.
+    /// the sync of the one before, so that no other can be incomplete.
     fn complete(&self, disk: &dyn Disk) -> io::Result<()> {
         match (self.content.torn_at, &self.content.last_frame) {
             (Some(at), _) => segment::cut(disk, &self.path, at),

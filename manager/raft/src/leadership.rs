@@ -15,7 +15,7 @@ use super::types::TypeConfig;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{Instant as _, RaftMetrics, ServerState};
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::{NodeId, RaftNodeId};
 use shoal_store::consensus::Leadership;
 use std::collections::BTreeMap;
@@ -101,7 +101,7 @@ impl Watcher {
                 self.publish(Leadership::Stopped { reason });
                 return;
             }
-            let leadership = self.judge(&now);
+            let leadership = self.evaluate(&now);
             let settling = now.state == ServerState::Leader && !leadership.is_leader();
             self.publish(leadership);
             self.snapshot_if_due(&now, &mut snapshot_asked).await;
@@ -180,7 +180,7 @@ impl Watcher {
         });
     }
 
-    fn judge(&self, metrics: &RaftMetrics<TypeConfig>) -> Leadership {
+    fn evaluate(&self, metrics: &RaftMetrics<TypeConfig>) -> Leadership {
         let follower = |leader| Leadership::Follower { leader };
         if metrics.state != ServerState::Leader {
             let leader = metrics.current_leader.filter(|id| *id != metrics.id);

@@ -5,7 +5,7 @@ use super::disk::Disk;
 use super::snapshot::{self, SnapshotWriter};
 use super::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership};
 use shoal_model::RaftNodeId;
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_store::State;
 use shoal_store::snapshot::export;
 use std::collections::{BTreeMap, BTreeSet};

@@ -51,7 +51,7 @@ pub(crate) fn parse_file_name(name: &str) -> Option<u64> {
     (digits.len() == 16).then(|| u64::from_str_radix(digits, 16).ok()).flatten()
 }
 
-/// The size of a segment that has room for frames with bodies of these lengths, and for nothing
+/// The size of a segment that has space for frames with bodies of these lengths, and for nothing
 /// else.
 pub(crate) fn size_for(bodies: &[usize]) -> u64 {
     let frames = bodies.iter().map(|bytes| frame_bytes(*bytes));

@@ -23,7 +23,7 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 use shoal_model::RaftNodeId;
-use shoal_model::error::ReportedError;
+use shoal_model::primitives::error::ReportedError;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_transport::{RpcReceiver, RpcSender, RpcStream, StreamError};
 use std::io;

@@ -18,7 +18,7 @@ struct Cause {
 pub enum Restart {
     /// The file system was full. The manager acknowledged no failed write, and its successful
     /// writes are intact.
-    NoRoom,
+    NoSpace,
     /// Another manager has shown that this one's log has lost acknowledged entries. The next start
     /// reports that as damage.
     LogLost,
@@ -33,8 +33,11 @@ impl StopCause {
     /// Records that writing the files failed with `err`.
     pub(crate) fn set_failed_write(&self, what: &str, err: &std::io::Error) {
         use std::io::ErrorKind;
-        let no_room = matches!(err.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
-        self.insert(format!("{what} can't be written: {err}"), no_room.then_some(Restart::NoRoom));
+        let no_space = matches!(err.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded);
+        self.insert(
+            format!("{what} can't be written: {err}"),
+            no_space.then_some(Restart::NoSpace),
+        );
     }
 
     /// Records that the log lacks entries which this member has acknowledged.

@@ -7,8 +7,8 @@ use super::commands::Commands;
 use super::tokio_runtime::TokioRuntime;
 use serde::{Deserialize, Serialize};
 use shoal_model::RaftNodeId;
-use shoal_model::command::Outcome;
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::store::command::Outcome;
 use std::fmt;
 
 /// The async runtime under Raft: tokio, with every random number drawn from a seed that spawned

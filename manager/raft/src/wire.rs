@@ -9,9 +9,9 @@ use super::types::{
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use shoal_model::error::ReportedError;
-use shoal_model::node::KeyDigest;
-use shoal_model::session::ManagerPeer;
+use shoal_model::cluster::node::KeyDigest;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::primitives::error::ReportedError;
 use shoal_model::{NodeId, RaftNodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

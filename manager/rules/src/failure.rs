@@ -1,11 +1,12 @@
 //! Why a request has failed, and whether it may have had an effect.
 
 use super::allocator::AllocationError;
-use shoal_model::command::Rejection;
-use shoal_model::error::chain;
+use shoal_model::Node;
+use shoal_model::cluster::level;
+use shoal_model::monitoring::sentence::Sentence;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::sentence::Sentence;
-use shoal_model::{Node, level};
+use shoal_model::store::command::Rejection;
 use shoal_store::State;
 use shoal_store::consensus::ProposeError;
 use std::error::Error;

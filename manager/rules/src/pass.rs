@@ -1,8 +1,8 @@
 //! What a control loop is given as the time, and what it decides in one pass.
 
 use shoal_model::Timestamp;
-use shoal_model::command::StoreAction;
-use shoal_model::time::ClockWatch;
+use shoal_model::primitives::time::ClockWatch;
+use shoal_model::store::command::StoreAction;
 use std::time::Duration;
 
 /// A wall clock that is set by more than this has jumped.

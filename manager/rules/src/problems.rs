@@ -1,10 +1,12 @@
-//! One cause is one problem: how conditions are grouped and ordered for people.
+//! Groups conditions by their root cause, and orders them for display.
 //!
 //! `shoal status`, the dashboard and chat messages all use [`group`]. It drops no condition, and
 //! joins only those for which the leader has recorded the same [`Cause`].
 
 use shoal_model::Service;
-use shoal_model::condition::{Cause, Condition, ConditionKind as Kind, Severity, Subject};
+use shoal_model::monitoring::condition::{
+    Cause, Condition, ConditionKind as Kind, Severity, Subject,
+};
 use shoal_store::State;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -66,8 +68,8 @@ impl<'a> Problem<'a> {
         self.effects.iter().map(|effect| effect.severity).fold(self.cause.severity, Ord::max)
     }
 
-    /// The condition whose command is the next step. No command starts a dead machine, so there
-    /// the step is to bring back the most important service that waits for it, or the visitors.
+    /// The condition whose command is the next step. No command starts a dead machine, so there the
+    /// step is to bring back the most important service that waits for it, or the routes.
     pub fn next_step(&self) -> &'a Condition {
         // A critical `node_down` is about a manager that has only moved.
         let is_dead = matches!(self.cause.cause, Some(Cause::NodeDown(_)))
@@ -90,7 +92,7 @@ pub fn group<'a>(
         // Only the user can change DNS records, so they must not fall off the end of a list.
         let place =
             (it.kind != Kind::DnsRecordStale, !has_data(state, it), place_in_chain(it), it.kind);
-        // Nothing else can be mended without a quorum.
+        // Nothing else can be fixed without a quorum.
         (it.kind != Kind::QuorumLost, Reverse(it.severity), tier(state, it), place, it.name.clone())
     });
     let mut roots = BTreeMap::<Cause, &Condition>::new();
@@ -150,9 +152,9 @@ pub fn needs(state: &State, service: &Service, other: &Service) -> bool {
     }
 }
 
-/// The services whose visitors or data a condition concerns. One may be listed twice.
+/// The services whose clients or data a condition concerns. One may be listed twice.
 pub fn affected<'a>(state: &'a State, condition: &Condition) -> Vec<&'a Service> {
-    let is_at_entrance = matches!(
+    let is_at_ingress = matches!(
         condition.kind,
         Kind::RoutePortsClosed | Kind::FloatingAddressFailing | Kind::DnsRecordsFailing
     );
@@ -170,7 +172,7 @@ pub fn affected<'a>(state: &'a State, condition: &Condition) -> Vec<&'a Service>
             let routes = state.routes().filter(|it| condition.involves_route(it.spec, empty()));
             routes.map(|route| route.service).collect()
         }
-        Subject::Cluster if is_at_entrance && condition.severity == Severity::Critical => {
+        Subject::Cluster if is_at_ingress && condition.severity == Severity::Critical => {
             state.routes().map(|route| route.service).collect()
         }
         Subject::Cluster | Subject::Node(_) | Subject::Engine | Subject::Container(_) => Vec::new(),

@@ -3,8 +3,8 @@
 use super::notifier::{Notifier, RETRY_PERIOD, Sender};
 use crate::context::Context;
 use crate::runner::Reconciler;
-use shoal_model::alert::Receiver;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::monitoring::alert::Receiver;
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, State};
 

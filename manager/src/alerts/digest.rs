@@ -1,12 +1,12 @@
 //! A message as people read it: each cause once, with what follows from it and one next step. Pure.
 
 use super::sightings::key;
-use crate::conditions::meaning;
 use shoal_model::Timestamp;
-use shoal_model::alert::{Alert, Transition};
-use shoal_model::condition::{Condition, ConditionKind, Severity};
-use shoal_model::error::printable;
-use shoal_model::time::human_duration;
+use shoal_model::monitoring::alert::{Alert, Transition};
+use shoal_model::monitoring::condition::{Condition, ConditionKind, Severity};
+use shoal_model::primitives::error::printable;
+use shoal_model::primitives::time::human_duration;
+use shoal_rules::conditions::meaning;
 use shoal_rules::problems::{Problem, group};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The entries of a text take about so many bytes. Discord refuses more than 2,000 characters in
 /// all.
 const TEXT_BYTES_MAX: usize = 1_500;
-/// The most bytes of one line of a text.
+/// The maximum number of bytes of one line of a text.
 const LINE_BYTES_MAX: usize = 500;
-/// The room for the line that counts the effects which did not fit.
+/// The space for the line that counts the effects which did not fit.
 const COUNT_BYTES: usize = 20;
 
 /// The context that is used to word a message when it is sent.
@@ -120,7 +120,7 @@ fn next_step(problem: &Problem<'_>) -> String {
     format!("Next step: {}", problem.next_step().command)
 }
 
-/// As many entries as fit. Effects get only the room that is left, so that they push out no other
+/// As many entries as fit. Effects get only the space that is left, so that they push out no other
 /// problem. Each line ends with a line feed.
 pub(super) fn text(entries: &[Entry], escape: fn(&str) -> String) -> String {
     let line = |hostile: &String| {

@@ -4,16 +4,16 @@
 //! them only inside one block of code that they can't close.
 
 use super::digest::{self, Background};
-use crate::conditions::meaning;
 use http::header::{CONTENT_TYPE, HeaderName};
 use serde::Serialize;
 use shoal_model::Timestamp;
-use shoal_model::alert::{Alert, Form, Message, Transition};
-use shoal_model::condition::{ConditionKind, Severity};
-use shoal_model::quote::Quote;
+use shoal_model::monitoring::alert::{Alert, Form, Message, Transition};
+use shoal_model::monitoring::condition::{ConditionKind, Severity};
+use shoal_model::primitives::quote::Quote;
+use shoal_rules::conditions::meaning;
 use std::time::Duration;
 
-/// The most kinds of conditions in each half of a title.
+/// The maximum number of kinds of conditions in each half of a title.
 const TITLE_KINDS_MAX: usize = 3;
 /// Alertmanager ends an alert that is not repeated within this time.
 const ALERTMANAGER_LIFE: Duration = Duration::from_secs(3600);

@@ -1,4 +1,5 @@
-//! Tells receivers when conditions begin and end. See `docs/reference/alerts.md`.
+//! Sends alerts to receivers when conditions are raised and resolved. See
+//! `docs/reference/alerts.md`.
 //!
 //! A message is stored before it is sent, and removed when the receiver has taken it, so any leader
 //! continues with the same id. A manager without a leader does the same for the lost quorum, with a

@@ -12,9 +12,9 @@ use crate::runner::Jobs;
 use futures_util::FutureExt as _;
 use shoal_backoff::Backoff;
 use shoal_model::Timestamp;
-use shoal_model::alert::{Alert, Form, Message, Outbox, Receiver, Transition};
-use shoal_model::condition::Condition;
-use shoal_model::id::{MessageId, ReceiverId};
+use shoal_model::monitoring::alert::{Alert, Form, Message, Outbox, Receiver, Transition};
+use shoal_model::monitoring::condition::Condition;
+use shoal_model::primitives::id::{MessageId, ReceiverId};
 use shoal_store::State;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -95,14 +95,14 @@ impl Notifier {
         match &outcome.1 {
             Ok(()) => {
                 if delivery.failures > 0 {
-                    info!(%receiver_id, "a receiver takes its alerts again");
+                    info!(%receiver_id, "a receiver accepts its alerts again");
                 }
                 delivery.failures = 0;
                 delivery.retry_at = None;
             }
             Err(err) => {
                 if delivery.failures == 0 {
-                    warn!(%receiver_id, %err, "a receiver does not take its alerts");
+                    warn!(%receiver_id, %err, "a receiver does not accept its alerts");
                 }
                 let pause = BACKOFF.pause_after(delivery.failures.saturating_add(1));
                 let asked = err.retry_after().unwrap_or_default().min(WAIT_MAX);

@@ -2,24 +2,26 @@
 
 use super::send::SendError;
 use super::sightings::{Key, Sightings, key};
-use crate::conditions::ended;
 use shoal_model::Timestamp;
-use shoal_model::alert::{Alert, Message, Outbox, ReceiverSpec, Silence, Transition, Trouble};
-use shoal_model::condition::{Condition, Severity};
-use shoal_model::id::MessageId;
+use shoal_model::monitoring::alert::{
+    Alert, Message, Outbox, ReceiverSpec, Silence, Transition, Trouble,
+};
+use shoal_model::monitoring::condition::{Condition, Severity};
+use shoal_model::primitives::id::MessageId;
 use shoal_rules::IdSource;
+use shoal_rules::conditions::ended;
 use shoal_store::State;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The most conditions that a receiver is told to be active at once. More are sent when others have
-/// ended. With [`QUEUED_ALERTS_MAX`] it keeps an outbox within one Raft entry.
+/// The maximum number of conditions that a receiver is told to be active at once. More are sent
+/// when others have ended. With [`QUEUED_ALERTS_MAX`] it keeps an outbox within one Raft entry.
 pub(super) const ANNOUNCED_MAX: usize = 300;
 /// How many of the `ANNOUNCED_MAX` places for active conditions are reserved for critical ones.
 pub(super) const ANNOUNCED_CRITICAL_RESERVE: usize = 100;
-/// The most alerts in a receiver's queue. When the queue is full, a change is sent only if it still
-/// holds once there is room.
+/// The maximum number of alerts in a receiver's queue. When the queue is full, a change is sent
+/// only if it still holds once there is space.
 const QUEUED_ALERTS_MAX: usize = 300;
 pub(super) const QUEUED_MESSAGES_MAX: usize = 32;
 /// A message that the receiver calls invalid holds up later ones only until it is this old.
@@ -142,7 +144,7 @@ fn changes<'a>(outbox: &'a Outbox, spec: &ReceiverSpec, inputs: &Inputs<'a>) -> 
     let mut changes = Vec::new();
     for (&key, &condition) in &inputs.conditions {
         let (transition, severity) = match announced.remove(&key).map(|it| it.severity) {
-            None if has_room(&outbox.announced, condition) => (Transition::Began, spec.severity),
+            None if has_space(&outbox.announced, condition) => (Transition::Began, spec.severity),
             Some(from) if from < condition.severity => {
                 (Transition::Worsened { from }, condition.severity)
             }
@@ -166,13 +168,13 @@ fn changes<'a>(outbox: &'a Outbox, spec: &ReceiverSpec, inputs: &Inputs<'a>) -> 
     changes
 }
 
-fn has_room(announced: &[Condition], condition: &Condition) -> bool {
+fn has_space(announced: &[Condition], condition: &Condition) -> bool {
     let reserve =
         if condition.severity == Severity::Critical { 0 } else { ANNOUNCED_CRITICAL_RESERVE };
     announced.len() + reserve < ANNOUNCED_MAX
 }
 
-/// Records an alert in `announced`. Returns false if there is no room for it.
+/// Records an alert in `announced`. Returns false if there is no space for it.
 fn announce(announced: &mut Vec<Condition>, alert: &mut Alert) -> bool {
     let condition = &mut alert.condition;
     if let Some(place) = announced.iter().position(|other| key(other) == key(condition)) {
@@ -181,7 +183,7 @@ fn announce(announced: &mut Vec<Condition>, alert: &mut Alert) -> bool {
         (condition.name, condition.stack, condition.since) = (name, stack, since);
     }
     match alert.transition {
-        Transition::Began if !has_room(announced, condition) => return false,
+        Transition::Began if !has_space(announced, condition) => return false,
         Transition::Began | Transition::Worsened { .. } => announced.push(condition.clone()),
         Transition::Ended { .. } => {}
     }

@@ -4,11 +4,11 @@
 //! the leader's loops, and it keeps its outboxes in a file.
 
 use super::notifier::{Notifier, RETRY_PERIOD, Sender, WAIT_MAX};
-use crate::conditions::lost_quorum::leader;
 use crate::context::Context;
-use shoal_model::alert::{Form, Outbox, Receiver};
-use shoal_model::condition::Condition;
-use shoal_model::id::ReceiverId;
+use crate::lost_quorum::leader;
+use shoal_model::monitoring::alert::{Form, Outbox, Receiver};
+use shoal_model::monitoring::condition::Condition;
+use shoal_model::primitives::id::ReceiverId;
 use shoal_model::{NodeId, codec};
 use shoal_raft::{Disk, RaftHandle};
 use shoal_store::State;

@@ -10,8 +10,8 @@ use http::{Method, StatusCode};
 use ring::hmac;
 use shoal_http::{Client, Payload, Proxies, Request, RequestError, Trust};
 use shoal_model::Timestamp;
-use shoal_model::alert::{Form, Message, ReceiverSpec};
-use shoal_model::error::{chain, printable};
+use shoal_model::monitoring::alert::{Form, Message, ReceiverSpec};
+use shoal_model::primitives::error::{chain, printable};
 use shoal_store::State;
 use std::error::Error as _;
 use std::time::Duration;
@@ -123,8 +123,8 @@ pub(super) fn signature(key: &[u8], id: &str, seconds: &str, body: &[u8]) -> Str
 async fn request(url: &str, method: Method, content: Content) -> Result<(), SendError> {
     let url = shoal_http::parse_url(url)?;
     let proxies = (!shoal_http::is_loopback(&url)).then(Proxies::default);
-    // A new client reads the machine's authorities from disk, so one that was installed since
-    // counts at once.
+    // A new client reads the machine's CAs from disk, so one that was installed since counts at
+    // once.
     let client = shoal_spawn::spawn_blocking(move || {
         Client::new(Trust::Authorities(Vec::new()), None, proxies.as_ref())
     });

@@ -1,8 +1,8 @@
-//! How long each condition has been there, or gone. A new leader starts afresh, which can only
-//! delay an end.
+//! Tracks how long each condition has been active or resolved. A new leader starts from zero, which
+//! can only delay a resolution.
 
 use shoal_model::Timestamp;
-use shoal_model::condition::{Condition, ConditionKind, Severity, Subject};
+use shoal_model::monitoring::condition::{Condition, ConditionKind, Severity, Subject};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -11,12 +11,12 @@ use crate::testing::CountingIds;
 use base64::Engine as _;
 use http::StatusCode;
 use serde_json::Value;
-use shoal_model::alert::{
+use shoal_model::cluster::Redacted;
+use shoal_model::monitoring::alert::{
     Alert, Form, Message, Outbox, ReceiverSpec, Silence, SilenceSpec, Transition,
 };
-use shoal_model::cluster::Redacted;
-use shoal_model::condition::{Cause, Condition, ConditionKind, Severity, Subject};
-use shoal_model::id::{MessageId, SilenceId};
+use shoal_model::monitoring::condition::{Cause, Condition, ConditionKind, Severity, Subject};
+use shoal_model::primitives::id::{MessageId, SilenceId};
 use shoal_model::{Meta, NodeId, ServiceId, Timestamp};
 use shoal_store::State;
 use std::time::Duration;
@@ -120,7 +120,7 @@ fn a_receiver_that_is_down_gets_a_bounded_past_and_then_the_present() {
 }
 
 #[test]
-fn a_flood_of_warnings_leaves_room_for_what_is_critical() {
+fn a_flood_of_warnings_leaves_capacity_for_what_is_critical() {
     let mut run = Run::default();
     run.spec.period = Duration::ZERO;
     let mut flood: Vec<_> = (0..1_000).map(|id| condition("w", id)).collect();

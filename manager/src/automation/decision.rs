@@ -7,8 +7,8 @@
 //! Memory differs from the CPU in that each task needs some without any load. More tasks don't make
 //! that part smaller.
 
-use shoal_model::automation::{Autoscale, TaskLoad};
-use shoal_model::resources::ResourceRequirements;
+use shoal_model::primitives::resources::ResourceRequirements;
+use shoal_model::service::automation::{Autoscale, TaskLoad};
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const TOLERANCE_PERCENT: u128 = 10;
 const UNCONFIRMED_FACTOR_MAX: u64 = 2;
 
 /// A task that uses less than this does no work that another replica could take over. 1,000 is one
-/// processor.
+/// CPU.
 const IDLE_MILLI_CPUS: u64 = 20;
 
 /// The loads that one node has reported, of tasks that serve and have warmed up.
@@ -357,7 +357,7 @@ mod tests {
         };
         assert_eq!(decide(1, "0/90|1/90"), (2, true));
         assert_eq!(decide(1, "0/90|30/90"), (3, false));
-        // Open connections take memory, and no processor.
+        // Open connections take memory, and no CPU.
         assert_eq!(decide(2, "0/20|0/20"), (2, false));
         assert_eq!(decide(2, "0/90|0/90"), (3, false));
         assert_eq!(decide(3, "0/90|0/90"), (2, true));

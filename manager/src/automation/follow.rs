@@ -1,5 +1,5 @@
-//! Follows the tag of one service: asks its registry, and starts an ordinary update when the digest
-//! has changed.
+//! Automatic image updates for one service: queries its registry, and starts an ordinary update
+//! when the tag's digest has changed.
 //!
 //! Only registries are asked. An image that a node has made is never taken, so no node can start an
 //! update.
@@ -8,18 +8,18 @@ use super::notes::{self, Field, News};
 use super::sources::Sources;
 use crate::context::Context;
 use crate::registries::Registries;
-use shoal_model::automation::Note;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::digest::Digest;
-use shoal_model::netstate::STACK_LABEL;
-use shoal_model::platform::oci_architecture;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::service::UpdateState;
+use shoal_model::service::automation::Note;
 use shoal_model::spec::Platform;
+use shoal_model::spec::platform::oci_architecture;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Service, ServiceId};
 use shoal_rules::access::Later;
-use shoal_rules::images::{self, ImageRefusal, Proof};
+use shoal_rules::access::images::{self, ImageRefusal, Proof};
 use shoal_rules::{Failure, service};
 use shoal_store::State;
 use std::sync::Arc;
@@ -84,7 +84,7 @@ pub(super) async fn run(
                 &context,
                 id,
                 NOTE,
-                News::Problem(format!("the tag is not followed: {error}")),
+                News::Problem(format!("the automatic image update has failed: {error}")),
             )
             .await
         {
@@ -124,7 +124,7 @@ fn at_rest(state: &State, id: ServiceId) -> Option<Arc<Service>> {
 #[derive(Debug, thiserror::Error)]
 enum FollowError {
     #[error(transparent)]
-    Image(#[from] shoal_model::reference::ReferenceError),
+    Image(#[from] shoal_model::image::reference::ReferenceError),
     #[error("{}", .0.message)]
     Registry(#[from] RpcError),
     #[error("the registry does not answer")]
@@ -165,7 +165,7 @@ async fn look(registries: &dyn Registries, service: &Service) -> Result<Found, F
         return Ok(Found::Nothing(News::Fact(text)));
     }
     // An image that was built in the cluster has a name of Docker Hub too, and that may belong to a
-    // stranger.
+    // third party.
     if name.registry() == "docker.io" {
         let unknown = FollowError::NotFromHub { tag: tag.clone(), service: spec.name.clone() };
         let Some(own) = running.digest() else { return Err(unknown) };

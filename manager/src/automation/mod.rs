@@ -1,5 +1,4 @@
-//! Changes services without a user: scales them by their load, and follows the tags of their
-//! images.
+//! Autoscaling and automatic image updates.
 //!
 //! Each such setting of a service has a job of its own on the leader, so a slow node or registry
 //! delays no other service. What must outlive a leader is in the service.
@@ -21,8 +20,8 @@ use crate::runner::{self, Jobs, Reconciler};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_model::ServiceId;
-use shoal_model::automation::Autoscale;
-use shoal_model::command::ObjectKey;
+use shoal_model::service::automation::Autoscale;
+use shoal_model::store::command::ObjectKey;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The most tags that are looked up at a time. A new leader looks up all of them.
+/// The maximum number of tags that are looked up at a time. A new leader looks up all of them.
 const LOOKUPS_AT_ONCE_MAX: usize = 8;
 
 /// Runs the jobs whenever this manager leads, until it stops.

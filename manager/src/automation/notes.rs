@@ -1,7 +1,7 @@
-//! Tells the user of problems and of their end, without a write for every attempt.
+//! Reports problems and their resolution to the user, without a write for every attempt.
 
 use crate::context::Context;
-use shoal_model::automation::{Automation, Note};
+use shoal_model::service::automation::{Automation, Note};
 use shoal_model::{Service, ServiceId};
 use shoal_rules::Failure;
 use shoal_rules::service::written;

@@ -5,14 +5,15 @@ use super::notes::{self, Field, News};
 use super::sources::Sources;
 use crate::context::Context;
 use futures_util::{StreamExt as _, stream};
-use shoal_model::automation::{Autoscale, Note, ReadTaskLoads, TaskLoad};
+use shoal_model::service::automation::{Autoscale, Note, ReadTaskLoads, TaskLoad};
 use shoal_model::spec::MountKind;
 use shoal_model::{
     NodeId, NodeRole, Service, ServiceId, ServiceMode, TaskId, TaskState, Timestamp,
 };
+use shoal_rules::Failure;
 use shoal_rules::service::written;
+use shoal_rules::task::capacity;
 use shoal_rules::task::serves;
-use shoal_rules::{Failure, room};
 use shoal_store::State;
 use shoal_transport::query::Nodes;
 use std::collections::BTreeMap;
@@ -24,13 +25,12 @@ use tokio::time::Instant;
 const PERIOD: Duration = Duration::from_secs(5);
 /// How long measurements may be missing after the warm-up before the user is told.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-const NODES_AT_ONCE_MAX: usize = 64;
 
 const IMAGE_VOLUME_PROBLEM: &str = "autoscaling removes no replica, since that would delete the data in the image's \
     `VOLUME`: if that data may be lost, mount an anonymous volume or a tmpfs there";
 
 const LOW_TARGET_PROBLEM: &str = "autoscaling adds no replica, since each task needs more memory than the target even \
-    while it is idle: raise the target, or the limit or reservation that it is a share of";
+    while it is idle: raise the target, or the limit or reservation that it is a percentage of";
 
 const NO_ROOM_PROBLEM: &str = "autoscaling adds no replica, since no node has the free memory for \
     one: add memory or a node";
@@ -104,7 +104,7 @@ pub(super) async fn run(
     }
 }
 
-/// Adds as many of the wanted replicas to the `present` ones as there is room for.
+/// Adds as many of the wanted replicas to the `present` ones as fit in free memory.
 async fn grow(
     context: &Context,
     service: &Service,
@@ -112,7 +112,7 @@ async fn grow(
     wanted: Scale,
 ) -> Result<(), Failure> {
     let state = context.gauge.measure(&context.store.view()).await;
-    let scale = match room::further_replicas(&state, service) {
+    let scale = match capacity::further_replicas(&state, service) {
         Some(0) => {
             let news = News::Problem(NO_ROOM_PROBLEM.to_owned());
             return notes::tell(context, service.id, NOTE, news).await;
@@ -185,7 +185,11 @@ async fn ask(nodes: &Nodes, state: &State, tasks: BTreeMap<NodeId, WarmTasks>) -
         let has_early_load = loads.len() < answered.len();
         Report { is_manager: node.role == NodeRole::Manager, loads, has_early_load }
     };
-    stream::iter(tasks).map(report).buffer_unordered(NODES_AT_ONCE_MAX).collect().await
+    stream::iter(tasks)
+        .map(report)
+        .buffer_unordered(crate::poller::QUERIES_AT_ONCE_MAX)
+        .collect()
+        .await
 }
 
 /// Writes the count, unless the service has changed since it was `measured`.

@@ -13,12 +13,12 @@ use crate::issuer::{IssueError, Issuer};
 use crate::role_manager::manager_peers;
 use crate::single_use;
 use serde::{Serialize, de::DeserializeOwned};
+use shoal_model::cluster::level;
 use shoal_model::cluster::{JoinSecret, Redacted, RootRotation, SingleUseToken};
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::{CertificateResponse, JoinRequest, RenewRequest};
-use shoal_model::level;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_model::session::ManagerPeer;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{
     Availability, Cluster, Meta, Node, NodeId, NodeRole, NodeSpec, NodeStatus, Timestamp,
 };
@@ -136,8 +136,8 @@ impl CaServer {
 
     /// Exchanges a token for a node object and its first certificate.
     ///
-    /// The certificate is signed first and sent last, so a failure of the authority leaves no node
-    /// behind and uses no token up.
+    /// The certificate is signed first and sent last, so a failure of the CA leaves no node behind
+    /// and uses no token up.
     pub(crate) async fn join(&self, request: &JoinRequest) -> Result<CertificateResponse, Failure> {
         let state = self.context.fresh_view().await?;
         let signing_request = parse_request(&request.signing_request_der)?;
@@ -148,8 +148,8 @@ impl CaServer {
         if subject.node_id != new_id {
             return Ok(signed);
         }
-        // An external authority takes its time: the token may have changed, or another attempt may
-        // have been faster.
+        // An external CA takes its time: the token may have changed, or another attempt may have
+        // been faster.
         let state = self.context.store.view();
         let subject = admit(&state, request, digest, new_id, self.context.clock.now())?;
         if subject.node_id != new_id {
@@ -241,9 +241,8 @@ impl CaServer {
     /// and no manager can be asked: a cluster that was switched off for longer than certificates
     /// live has no manager with a good one.
     ///
-    /// This grants no new rights: anyone with this store has the authority's key, or an external
-    /// authority decides. The store may lag behind the node, so the caller names the root to sign
-    /// with.
+    /// This grants no new rights: anyone with this store has the CA's key, or an external CA
+    /// decides. The store may lag behind the node, so the caller names the root to sign with.
     ///
     /// # Errors
     /// The store does not know the key as a manager's, or holds no cluster yet.
@@ -412,7 +411,7 @@ fn check_unused(token: &SingleUseToken, now: Timestamp) -> Result<(), Failure> {
     }
 }
 
-/// Finds the standing join token that has this secret. The worker's and the manager's secret are
+/// Finds the permanent join token that has this secret. The worker's and the manager's secret are
 /// both compared in full, so timing reveals nothing.
 fn token_of<'c>(
     cluster: &'c Cluster,

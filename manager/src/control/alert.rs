@@ -3,15 +3,15 @@
 use super::handler::{Call, Handler};
 use crate::alerts::send;
 use shoal_model::Meta;
-use shoal_model::alert::{Message, Receiver, Silence};
-use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::only_match;
 use shoal_model::control::request::{
     AddReceiver, AddSilence, ListReceivers, ListSilences, RemoveReceiver, RemoveSilence,
     TestReceiver,
 };
-use shoal_model::id::MessageId;
+use shoal_model::monitoring::alert::{Message, Receiver, Silence};
+use shoal_model::primitives::id::MessageId;
 use shoal_model::rpc::ErrorCode;
+use shoal_model::store::command::{ObjectKey, StoreAction};
 use shoal_rules::requests::alert::{add_receiver, add_silence};
 use shoal_rules::{Failure, validate};
 use shoal_store::State;
@@ -57,7 +57,7 @@ impl Handler for TestReceiver {
         let message = Message { id, at, alerts: Vec::new() };
         send(call.state, &receiver.spec, &message, at).await.map_err(|err| {
             Failure::precondition(format!(
-                "receiver `{name}` did not take the test: {err}; check its URL, and that the leader can reach it"
+                "receiver `{name}` did not accept the test alert: {err}; check its URL, and that the leader can reach it"
             ))
         })
     }

@@ -1,10 +1,12 @@
-//! What admins allow stacks.
+//! Requests about exceptions (`allowance` in the API): what admins allow stacks beyond the deployer
+//! restrictions.
 
 use super::handler::{Call, Handler};
 use shoal_model::access::allowance::Allowance;
 use shoal_model::control::request::{ChangeAllowance, ListAllowances};
-use shoal_model::id::AllowanceId;
-use shoal_rules::{Failure, allowance};
+use shoal_model::primitives::id::AllowanceId;
+use shoal_rules::Failure;
+use shoal_rules::access::exceptions;
 use shoal_store::State;
 
 impl Handler for ListAllowances {
@@ -18,7 +20,7 @@ impl Handler for ListAllowances {
 impl Handler for ChangeAllowance {
     async fn handle(self, call: Call<'_>) -> Result<Vec<String>, Failure> {
         let id = AllowanceId::from_bits(call.context.ids.bits());
-        let decide = |state: &State| allowance::change(state, &self, id, call.repeated);
+        let decide = |state: &State| exceptions::change(state, &self, id, call.repeated);
         call.context.propose_decided(call.state, decide).await
     }
 }

@@ -1,11 +1,11 @@
 //! Certificates and their settings. No answer holds a key.
 
 use super::handler::{Call, Handler};
-use crate::entrance::certificates::{check_settings, issuers_write, rotate};
-use shoal_model::certificate::{Certificate, Issuers};
+use crate::ingress::certificates::{check_settings, issuers_write, rotate};
 use shoal_model::control::request::{
     GetIssuers, ListCertificates, RenewCertificate, RotateCertificateKeys, SetAcmeSettings,
 };
+use shoal_model::ingress::certificate::{Certificate, Issuers};
 use shoal_rules::Failure;
 use shoal_rules::requests::certificate::renewal;
 use shoal_store::State;

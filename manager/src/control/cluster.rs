@@ -1,12 +1,12 @@
-//! Settings of the cluster, its join tokens, its unlock key and its authority.
+//! Settings of the cluster, its join tokens, its unlock key and its CA.
 
 use super::handler::{Call, Handler};
 use crate::context::Context;
 use crate::issuer::Issuer;
 use crate::single_use;
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{CreateJoinToken, GetCluster, UpdateCluster};
 use shoal_model::rpc::ErrorCode;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Cluster, NodeId, NodeRole};
 use shoal_rules::requests::cluster::{root_to_try, updated};
 use shoal_rules::{Failure, no_cluster, rpc_error};

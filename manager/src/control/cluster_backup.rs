@@ -3,15 +3,15 @@
 
 use super::handler::{Call, Handler};
 use shoal_model::Cluster;
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     BackUpCluster, CheckClusterBackup, EndClusterBackup, EndClusterCheck, EndClusterRehearsal,
     SetClusterBackup,
 };
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::checks::Attempt;
 use shoal_model::volume::status::BackupRecord;
+use shoal_rules::data::volumes::changes::fail_backup;
 use shoal_rules::requests::cluster_backup::{check_policy, set_policy, want_backup, want_check};
-use shoal_rules::volumes::changes::fail_backup;
 use shoal_rules::{Failure, no_cluster};
 use shoal_store::State;
 
@@ -75,10 +75,10 @@ impl Handler for EndClusterRehearsal {
         let at = call.context.clock.now();
         change(call, |_, cluster| {
             if is_backed_up_to(cluster, &location) {
-                let rehearsals = &mut cluster.rehearsals;
-                rehearsals.wanted.take_if(|wanted| *wanted == id);
-                rehearsals.proved_at = outcome.is_ok().then_some(at).or(rehearsals.proved_at);
-                rehearsals.last_failure =
+                let restore_tests = &mut cluster.restore_tests;
+                restore_tests.wanted.take_if(|wanted| *wanted == id);
+                restore_tests.proved_at = outcome.is_ok().then_some(at).or(restore_tests.proved_at);
+                restore_tests.last_failure =
                     outcome.clone().err().map(|err| Attempt { id, at, reason: err.message });
             }
             Ok(())

@@ -20,7 +20,7 @@ impl Context {
         repeated: bool,
     ) -> Result<Vec<ControlResponse>, Failure> {
         let measured =
-            if looks_for_room(&request) { Some(self.gauge.measure(state).await) } else { None };
+            if looks_for_capacity(&request) { Some(self.gauge.measure(state).await) } else { None };
         let state = measured.as_ref().unwrap_or(state);
         let call = Call { context: self, state, caller, access, credential, repeated };
         super::images::admit(call, &mut request).await?;
@@ -164,7 +164,7 @@ impl Context {
 }
 
 /// Whether the request chooses a node, or foretells such a choice.
-const fn looks_for_room(request: &ControlRequest) -> bool {
+const fn looks_for_capacity(request: &ControlRequest) -> bool {
     matches!(
         request,
         ControlRequest::PlanBuilds(_)

@@ -4,23 +4,26 @@ use super::handler::{Call, Handler};
 use crate::loops::scheduler::{cluster_of, request_of};
 use shoal_model::control::request::ExplainService;
 use shoal_model::control::{Explanation, TaskExplanation};
-use shoal_model::rank::MemoryKill;
+use shoal_model::primitives::time::human_duration;
+use shoal_model::route::traffic_poll::Score;
 use shoal_model::service::UpdateState;
 use shoal_model::spec::RestartCondition;
 use shoal_model::stack::DeploymentState;
-use shoal_model::survey::Score;
+use shoal_model::task::priority::MemoryKill;
 use shoal_model::task::{ExitCause, ExitRecord, RefusalKind};
-use shoal_model::time::human_duration;
 use shoal_model::{
     NodeState, Service, ServiceMode, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
-use shoal_rules::crashes::{self, Account, Crashes};
-use shoal_rules::judge::{REQUESTS_FOR_PROMOTION, Release, unconfirmed_failures};
-use shoal_rules::memory_kills;
+use shoal_rules::cluster::platforms;
+use shoal_rules::data::volumes::{failover, stranded};
+use shoal_rules::orchestrator::group_waits;
 use shoal_rules::orchestrator::{self, Obstacle, obstacle};
+use shoal_rules::release_analysis::{REQUESTS_FOR_PROMOTION, Release, unconfirmed_failures};
+use shoal_rules::service::progress;
+use shoal_rules::task::crashes::{self, Account, Crashes};
+use shoal_rules::task::memory_kills;
 use shoal_rules::task::{broken_path, serves};
-use shoal_rules::volumes::{failover, stranded};
-use shoal_rules::{Failure, access, group_waits, platforms, progress};
+use shoal_rules::{Failure, access};
 use shoal_scheduler::TaskRequest;
 use shoal_store::{State, slot_of};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,7 +41,7 @@ impl Handler for ExplainService {
         let placement =
             super::rebalance::explain(&context.gauge.attach(state), service, context.clock.now());
         let routes = super::route::explain(state, service, &context.netfeeds.traffic());
-        let score = context.judgements.scores.borrow().get(&id).copied();
+        let score = context.analysis_results.scores.borrow().get(&id).copied();
         let requests = explain_requests(state, service, score, context.clock.now());
         let platforms = platforms::explain(state, &service.spec);
         // The line about an update says what that waits for.
@@ -76,9 +79,9 @@ fn explain_requests(
     let promotion = service.spec.promote_after_ms.map(Duration::from_millis);
     let outlook = match (release.rules(service, now), promotion) {
         (None, _) if service.spec.ignores_requests => {
-            "they decide nothing (--judge off)".to_owned()
+            "release analysis is off (--judge off)".to_owned()
         }
-        (None, _) => "they decide nothing any more, this long after the release".to_owned(),
+        (None, _) => "release analysis has ended, because the release is too old".to_owned(),
         _ if !release.is_canary => {
             "the update is rolled back if most requests to the new version fail".to_owned()
         }
@@ -128,13 +131,16 @@ fn explain(state: &State, service: &Service, is_admin: bool, now: Timestamp) -> 
     if let Some(update) = update {
         summary = format!("{summary}\n{update}");
     }
-    let shortage = shoal_rules::room::note_since(service, progress::changed_at(state, service));
+    let shortage =
+        shoal_rules::task::capacity::note_since(service, progress::changed_at(state, service));
     for note in service.automation.notes().chain(shortage) {
         summary = format!("{summary}\n{} ({})", note.text, note.at.format("%Y-%m-%d %H:%M:%S UTC"));
     }
     let hosts: BTreeSet<_> =
         state.routes_of(service.id).map(|it| it.spec.key.host.as_str()).collect();
-    for problem in hosts.iter().filter_map(|host| shoal_rules::records::problem(state, host)) {
+    for problem in
+        hosts.iter().filter_map(|host| shoal_rules::ingress::dns_records::problem(state, host))
+    {
         summary = format!("{summary}\n{problem}");
     }
     let certificates = hosts.iter().filter_map(|host| {
@@ -144,19 +150,21 @@ fn explain(state: &State, service: &Service, is_admin: bool, now: Timestamp) -> 
     for problem in certificates.filter_map(|certificate| certificate.problem(now)) {
         summary = format!("{summary}\n{problem}");
     }
-    if let Some(found) = shoal_rules::volumes::nested::of(state, service) {
+    if let Some(found) = shoal_rules::data::volumes::nested::of(state, service) {
         summary = format!("{summary}\n{}\n{}", found.reason(), found.way_out(state));
-    } else if let Some(found) = shoal_rules::volumes::anonymous::with_data(state, service).first() {
+    } else if let Some(found) =
+        shoal_rules::data::volumes::anonymous::with_data(state, service).first()
+    {
         summary = format!("{summary}\n{}\n{}", found.reason(), found.way_out(state));
     }
-    for found in shoal_rules::project_copies::report::of_service(state, service) {
+    for found in shoal_rules::data::uploaded_mounts::report::of_service(state, service) {
         summary = format!("{summary}\n{}\n{}", found.reason(), found.way_out());
     }
     Explanation { summary, tasks }
 }
 
-/// What a failover would lose, for each of the task's volumes whose holder is silent. A stored
-/// refusal can't say that, as it changes with time.
+/// What a failover would lose, for each of the task's volumes whose primary node is unreachable. A
+/// stored refusal can't say that, as it changes with time.
 fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
     let bound = state
         .volumes_bound_to(slot_of(task))
@@ -213,7 +221,7 @@ fn explain_canary(state: &State, service: &Service, tasks: &[TaskExplanation]) -
         Some(stack) => ("stack", &stack.name),
         None => ("svc rollout", &service.spec.name),
     };
-    let abort = format!("give the canary up with `shoal {noun} abort {name}`");
+    let abort = format!("abort the canary with `shoal {noun} abort {name}`");
     let advice = match fix_of_new_task(state, service, tasks) {
         Some(fix) => format!("to fix: {fix}; or {abort}"),
         None if canary.ready == 0 => format!("to fix: wait until it is ready, or {abort}"),
@@ -222,7 +230,7 @@ fn explain_canary(state: &State, service: &Service, tasks: &[TaskExplanation]) -
     Some(format!("{share}\n  {advice}"))
 }
 
-/// Why an unfinished update is not advancing, and the way out.
+/// Why an unfinished update is not advancing, and what to do.
 fn explain_update(
     state: &State,
     service: &Service,
@@ -582,8 +590,8 @@ fn explain_waiting(state: &State, task: &Task, explanation: &mut TaskExplanation
     // is more specific to the service than node readiness.
     refusals.reverse();
     refusals.sort_by_key(|refusal| std::cmp::Reverse(refusal.nodes));
-    // The way out of a wait for data is never to add a node, so the volume's remedy comes before
-    // all others.
+    // The fix for a wait for data is never to add a node, so the volume's remedy comes before all
+    // others.
     refusals.sort_by_key(|refusal| refusal.filter != RefusalKind::Volume);
     // These refusals hold on every node, so the scheduler's filters don't show them, and they are
     // read from the task's status.

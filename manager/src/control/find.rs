@@ -4,12 +4,12 @@
 
 use super::handler::{Call, Handler};
 use super::{network, node, service};
-use shoal_model::audit::{Named, Noun};
+use shoal_model::cluster::audit::{Named, Noun};
 use shoal_model::control::request::{
     FindNetwork, FindNode, FindSecret, FindService, FindTask, FindVolume,
 };
 use shoal_model::control::{NetworkView, NodeView, ServiceView, only_match};
-use shoal_model::id::bits_with_prefix;
+use shoal_model::primitives::id::bits_with_prefix;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::SecretKind;
 use shoal_model::{
@@ -17,7 +17,7 @@ use shoal_model::{
     VolumeId,
 };
 use shoal_rules::Failure;
-use shoal_rules::volumes::failover::with_verdict;
+use shoal_rules::data::volumes::failover::with_outcome;
 use shoal_store::State;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -84,7 +84,7 @@ impl Handler for FindTask {
 impl Handler for FindVolume {
     async fn handle(self, call: Call<'_>) -> Result<Volume, Failure> {
         let found = find_volume(call.state, &self.0, |volume| call.access.sees(volume.stack()))?;
-        Ok(with_verdict(call.state, found, call.context.clock.now()))
+        Ok(with_outcome(call.state, found, call.context.clock.now()))
     }
 }
 
@@ -144,7 +144,7 @@ fn find_service<'a>(
 
 fn find_node<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Node>, Failure> {
     // Host names are not unique, so they have no index.
-    let named = shoal_model::node::named(state.nodes().map(|node| &**node), text);
+    let named = shoal_model::cluster::node::named(state.nodes().map(|node| &**node), text);
     let named = named.into_iter().filter_map(|node| state.node(node.id));
     find("node", text, named, |_| true, |bits| state.nodes_within(ids(bits, NodeId::from_bits)))
 }

@@ -1,7 +1,7 @@
-//! The requests that ask for the verdict of `shoal_rules::guards`.
+//! The requests that ask `shoal_rules::guards` to review a change.
 
 use super::handler::{Call, Handler};
-use crate::entrance::lookups;
+use crate::ingress::lookups;
 use shoal_model::Volume;
 use shoal_model::control::request::{ListHeldVolumes, PlanReplacement, ReviewChange};
 use shoal_model::control::{PlannedChange, Replacement, Review};

@@ -1,10 +1,10 @@
-//! Names the node that has the data of a path.
+//! Assigns a host path to the node that has its data.
 
 use super::handler::{Call, Handler};
 use crate::host_paths;
 use shoal_model::control::request::AssignPath;
 use shoal_rules::Failure;
-use shoal_rules::host_paths::holders::{assignment, data_path};
+use shoal_rules::data::host_paths::holders::{assignment, data_path};
 use shoal_store::State;
 
 impl Handler for AssignPath {

@@ -6,11 +6,12 @@ use shoal_model::control::request::{
     ChangeGrants, CreateBrowserLink, CreateIdentity, InviteAgain, ListIdentities, LogOut,
     RedeemBrowserLink, RedeemInvitation, RemoveCredential, RemoveIdentity,
 };
-use shoal_rules::identities::{credentials, lifecycle};
+use shoal_rules::Failure;
+use shoal_rules::access::identities::{credentials, lifecycle};
+use shoal_rules::access::login_providers;
 use shoal_rules::requests::identity::{
     grant_change, identity_removal, login_removal, logout, own_credential,
 };
-use shoal_rules::{Failure, login_providers};
 use shoal_store::State;
 
 impl Handler for ListIdentities {

@@ -1,14 +1,14 @@
 //! Confirms where the images come from that a caller who is not an admin wants to run.
 //!
-//! [`shoal_rules::images`] says what must be confirmed. That happens once, when a spec is written,
-//! so a task never needs a registry that an admin's task would not need.
+//! [`shoal_rules::access::images`] says what must be confirmed. That happens once, when a spec is
+//! written, so a task never needs a registry that an admin's task would not need.
 
 use super::handler::Call;
 use futures_util::future::{BoxFuture, try_join_all};
 use shoal_model::control::ControlRequest;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_rules::Failure;
-use shoal_rules::images::Proof;
+use shoal_rules::access::images::Proof;
 use shoal_rules::requests::images::due_proofs;
 use std::time::Duration;
 

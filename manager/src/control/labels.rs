@@ -2,7 +2,7 @@
 
 use super::handler::{Call, Handler};
 use shoal_model::control::request::PlanLabelRoutes;
-use shoal_model::traefik::{LabelRoute, TraefikSettings};
+use shoal_model::route::traefik::{LabelRoute, TraefikSettings};
 use shoal_rules::{Failure, validate};
 use std::collections::BTreeSet;
 

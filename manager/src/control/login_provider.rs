@@ -6,7 +6,7 @@ use shoal_model::control::request::{
     AddProvider, GetLoginProviders, ListProviders, LogInByProvider, RemoveProvider,
 };
 use shoal_rules::Failure;
-use shoal_rules::login_providers::{login, settings};
+use shoal_rules::access::login_providers::{login, settings};
 use shoal_rules::requests::login_provider::removable;
 use shoal_store::State;
 

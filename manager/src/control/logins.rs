@@ -4,7 +4,7 @@ use super::forward::ControlApi;
 use crate::context::Context;
 use futures_util::future::BoxFuture;
 use shoal_model::access::{Authenticated, CredentialDigest, LoginRefusal};
-use shoal_rules::identities::grants::keeps_roles;
+use shoal_rules::access::identities::grants::keeps_roles;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -1,21 +1,22 @@
 //! Networks: list, create, remove; addresses of containers that no service owns.
 
 use super::handler::{Call, Handler};
-use crate::claims::{Lane, Reporter};
 use crate::netfeed;
-use shoal_model::command::{ObjectKey, StoreAction};
+use crate::write_budget::Lane;
 use shoal_model::control::NetworkView;
 use shoal_model::control::request::{
     AttachContainer, CreateNetwork, DetachContainer, GetNetwork, ListNetworks, RemoveNetwork,
 };
-use shoal_model::netstate::{NetKey, NetRecord};
+use shoal_model::messages::netstate::{NetKey, NetRecord};
 use shoal_model::network::Attachment;
+use shoal_model::store::command::{ObjectKey, StoreAction};
 use shoal_model::{Network, NetworkId, Service};
 use shoal_rules::Failure;
-use shoal_rules::network::creation;
+use shoal_rules::cluster::claims::Reporter;
 use shoal_rules::requests::network::{
     attachment, is_emptying, own_container, removal, surplus_leases,
 };
+use shoal_rules::service::network::creation;
 use shoal_store::State;
 use std::time::Duration;
 

@@ -2,15 +2,17 @@
 
 use super::forward::ControlApi;
 use super::handler::{Call, Handler};
-use crate::claims::Lane;
 use crate::context::Context;
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
+use crate::write_budget::Lane;
+use shoal_model::cluster::level;
 use shoal_model::control::request::{ChooseMachine, GetNode, ListNodes, RemoveNode, UpdateNode};
 use shoal_model::control::{LeaveRequest, NodeView};
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::{Availability, Node, NodeId, NodeRole, NodeState, NodeStatus, level};
+use shoal_model::store::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
+use shoal_model::{Availability, Node, NodeId, NodeRole, NodeState, NodeStatus};
+use shoal_rules::Failure;
+use shoal_rules::cluster::{clones, quorum};
 use shoal_rules::requests::node::{check_removal, check_remover, orphan_tasks, removal, update};
-use shoal_rules::{Failure, clones, quorum};
 use shoal_store::State;
 use shoal_store::consensus::Member;
 use shoal_transport::{RpcStream, StreamError};

@@ -2,24 +2,27 @@
 
 use super::handler::{Call, Handler};
 use super::plan::{moves_only, outcome, refusal, with_forecast};
-use crate::entrance::lookups;
+use crate::ingress::lookups;
 use crate::loops::forecast::Forecast;
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{PlanDrain, PlanNodeLoss, ReplaceVolumeData};
 use shoal_model::control::{LostVolume, NodeLoss, ServicePlan};
 use shoal_model::spec::OnPartition;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::DataSource;
 use shoal_model::{
     Availability, Node, NodeId, NodeState, NodeStatus, OperationId, Task, TaskState, Timestamp,
     Volume,
 };
-use shoal_rules::guards::nodes::held_volumes;
-use shoal_rules::lookups::{Advice, advise_without};
+use shoal_rules::Failure;
+use shoal_rules::data::replica_group;
+use shoal_rules::data::volumes::changes::backup_as_of;
+use shoal_rules::data::volumes::failover;
+use shoal_rules::guards::node_loss;
+use shoal_rules::guards::nodes::{check_drain_keeps_databases, held_volumes};
+use shoal_rules::ingress::dns_lookups::{Advice, advise_without};
+use shoal_rules::orchestrator::group_waits;
 use shoal_rules::requests::node::node_to_lose;
 use shoal_rules::requests::volume_data::replacement;
-use shoal_rules::volumes::changes::backup_as_of;
-use shoal_rules::volumes::failover;
-use shoal_rules::{Failure, group_waits, node_loss, replica_group};
 use shoal_store::{State, holds_node};
 use std::sync::Arc;
 
@@ -43,6 +46,7 @@ impl Handler for PlanDrain {
                 let stored = copy.state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
                 let mut node = Node::clone(stored);
                 node.spec.availability = Availability::Drain;
+                check_drain_keeps_databases(call.state, id)?;
                 group_waits::check_drain(&copy.state, id, call.context.clock.now().into())?;
                 copy.apply(vec![StoreAction::Update(Object::Node(Box::new(node)))])
                     .map_err(refusal)?;

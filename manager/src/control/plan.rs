@@ -1,21 +1,24 @@
-//! `--plan`: makes changes on a copy of the store, by the code that makes them in earnest, and
+//! `--plan`: applies changes to a copy of the store, with the same code as a real change, and
 //! reports the outcome.
 
 use super::handler::{Call, Handler};
 use crate::loops::forecast::Forecast;
-use shoal_model::command::{Object, Rejection, StoreAction};
 use shoal_model::control::request::{CreateService, PlanChanges, UpdateSecret};
 use shoal_model::control::{PlannedTask, ServicePlan, TaskStep};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::service::UpdateState;
+use shoal_model::store::command::{Object, Rejection, StoreAction};
 use shoal_model::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
-use shoal_rules::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
-use shoal_rules::replica_group;
+use shoal_rules::data::replica_group;
+use shoal_rules::data::volumes::review;
+use shoal_rules::ingress::{access_bypass, traefik_labels};
+use shoal_rules::orchestrator::group_waits;
 use shoal_rules::requests::{self, steer};
+use shoal_rules::service::{self, network, secret};
+use shoal_rules::task::expansion::{OWN_SPECS_BYTES_MAX, own_bytes, task_count};
 use shoal_rules::task::is_lost;
 use shoal_rules::validate::REPLICAS_MAX;
-use shoal_rules::volumes::review;
-use shoal_rules::{Failure, detours, group_waits, labels, network, rpc_error, secret, service};
+use shoal_rules::{Failure, rpc_error};
 use shoal_store::State;
 use shoal_store::consensus::ProposeError;
 use std::collections::BTreeMap;
@@ -108,7 +111,7 @@ pub(super) fn outcome(
     while fits && unfinished && goes_on() {
         unfinished = forecast.step().map_err(refusal)?;
     }
-    let mut label_routes = labels::changes(before, &declared);
+    let mut label_routes = traefik_labels::changes(before, &declared);
     let plans = forecast.serving_min.iter().map(|(&id, &serving_min)| {
         let after = declared.service(id).filter(|service| !service.pending_delete);
         let mut plan = ServicePlan {
@@ -131,7 +134,7 @@ pub(super) fn outcome(
         }
         compare_tasks(before, &forecast.state, id, &mut plan);
         if let Some((declared, at_end)) = after.zip(forecast.state.service(id)) {
-            judge(&forecast.state, declared, at_end, &mut plan);
+            evaluate(&forecast.state, declared, at_end, &mut plan);
         }
         plan.unlisted = plan.tasks.len().saturating_sub(TASKS_LISTED_MAX) as u64;
         plan.tasks.truncate(TASKS_LISTED_MAX);
@@ -182,7 +185,7 @@ fn make_changes(
         requests::service::check_data(&copy.state, &actions, true)?;
         for spec in actions.iter().filter_map(written_spec) {
             let mut own = review::warnings(&copy.state, spec, false);
-            own.extend(detours::warnings(&copy.state, spec));
+            own.extend(access_bypass::warnings(&copy.state, spec));
             warnings.insert(spec.name.clone(), own);
         }
         copy.apply(actions).map_err(refusal)
@@ -302,7 +305,7 @@ fn compare_tasks(before: &State, after: &State, id: ServiceId, plan: &mut Servic
 }
 
 /// Notes why the service does not reach its spec, or how long that takes.
-fn judge(state: &State, declared: &Service, at_end: &Service, plan: &mut ServicePlan) {
+fn evaluate(state: &State, declared: &Service, at_end: &Service, plan: &mut ServicePlan) {
     let waiting = plan.tasks.iter().filter(|task| task.step == TaskStep::Wait).count();
     let was_moving = declared.update_status.as_ref().is_some_and(|status| status.state.is_moving());
     let update = at_end.update_status.as_ref().filter(|_| was_moving);

@@ -3,9 +3,10 @@
 use super::handler::{Call, Handler};
 use shoal_model::access::port::PortView;
 use shoal_model::control::request::{CloseAccessPort, GetAccessPort, OpenAccessPort};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
+use shoal_rules::Failure;
+use shoal_rules::access::port;
 use shoal_rules::requests::port::{check_caller, closing, opening};
-use shoal_rules::{Failure, port};
 use shoal_store::State;
 use shoal_transport::ca::site;
 

@@ -1,5 +1,5 @@
-//! `svc rebalance`: asks the leader's loop to level services, and tells what their affinities and
-//! moves do.
+//! `svc rebalance`: asks the leader's loop to rebalance services, and reports on their affinities
+//! and moves.
 
 use super::handler::{Call, Handler};
 use super::plan::{moves_only, outcome, refusal, with_forecast};
@@ -8,8 +8,9 @@ use crate::loops::scheduler::{cluster_of, request_of};
 use shoal_model::control::ServicePlan;
 use shoal_model::control::request::{PlanRebalance, RebalanceServices};
 use shoal_model::{Service, Timestamp};
+use shoal_rules::Failure;
 use shoal_rules::requests::rebalance::{chosen, requests};
-use shoal_rules::{Failure, room};
+use shoal_rules::task::capacity;
 use shoal_scheduler::{Relation, TaskRequest, unmet};
 use shoal_store::State;
 
@@ -53,7 +54,7 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
         relation.declared_by.is_some() || service.spec.affinities.contains(&relation.affinity)
     };
     for (position, relation) in relations.iter().enumerate().filter(|(_, it)| is_stated(it)) {
-        let verdict = match (counts.get(position).copied().unwrap_or(0), fixed) {
+        let outcome = match (counts.get(position).copied().unwrap_or(0), fixed) {
             _ if relation.other.is_none() => {
                 format!("there is no service `{}`", relation.other_name())
             }
@@ -64,10 +65,10 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
             }
             (count, None) => format!("not met by {count} of the tasks"),
         };
-        lines.push(format!("{relation}: {verdict}"));
+        lines.push(format!("{relation}: {outcome}"));
     }
     if fixed.is_none() {
-        lines.extend(room::avoided(state, service));
+        lines.extend(capacity::avoided(state, service));
     }
     let name = &service.spec.name;
     let moving =
@@ -76,7 +77,7 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
         format!("`{}` is being moved to node `{}`", task.name(), state.node_name(to))
     }));
     lines.extend(recent_failure(service, now).map(|failure| {
-        format!("{}\n  to fix: mend that, and run `shoal svc rebalance {name}`", failure.reason)
+        format!("{}\n  to fix: correct that, and run `shoal svc rebalance {name}`", failure.reason)
     }));
     lines
 }

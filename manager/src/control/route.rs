@@ -1,15 +1,15 @@
 //! Routes as users see them.
 
 use super::handler::{Call, Handler};
-use crate::conditions::obstacle;
 use crate::netfeed::{Traffic, is_ingress_node};
-use shoal_model::condition::{Condition, ConditionKind, Severity, Subject};
 use shoal_model::control::request::ListRoutes;
 use shoal_model::control::{RouteBackend, RouteState, RouteView};
-use shoal_model::ingress::TaskCounters;
+use shoal_model::monitoring::condition::{Condition, ConditionKind, Severity, Subject};
+use shoal_model::route::proxy::TaskCounters;
 use shoal_model::route::{RouteSpec, RouteTls};
 use shoal_model::{NodeState, Service, ServiceId, Task, TaskState, Timestamp};
-use shoal_rules::lookups::{Advice, advise};
+use shoal_rules::conditions::obstacle;
+use shoal_rules::ingress::dns_lookups::{Advice, advise};
 use shoal_rules::task::serves;
 use shoal_rules::{Failure, access};
 use shoal_store::{Route, State};
@@ -22,7 +22,7 @@ impl Handler for ListRoutes {
         let mut stale_records = Vec::new();
         if state.condition(ConditionKind::DnsRecordStale, Subject::Cluster).is_some() {
             stale_records = advise(state, &call.context.lookups.borrow());
-            stale_records.retain(Advice::loses_visitors);
+            stale_records.retain(Advice::loses_clients);
         }
         let mut viewer = Viewer {
             stale_records,
@@ -30,7 +30,7 @@ impl Handler for ListRoutes {
             is_admin: call.access.is_admin(),
             now: call.context.clock.now(),
             node_problems: node_problems(state, &traffic),
-            has_entrance: state.nodes().any(|node| is_ingress_node(node) && !node.is_down()),
+            has_ingress: state.nodes().any(|node| is_ingress_node(node) && !node.is_down()),
             traffic,
             ready: BTreeMap::new(),
         };
@@ -51,7 +51,7 @@ struct Viewer<'a> {
     node_problems: Vec<String>,
     stale_records: Vec<Advice>,
     /// Some ingress node is up.
-    has_entrance: bool,
+    has_ingress: bool,
     /// The ready tasks of each service are counted once, however many routes it has.
     ready: BTreeMap<ServiceId, u64>,
 }
@@ -72,7 +72,7 @@ impl Viewer<'_> {
         let mut problems = self.node_problems.clone();
         problems.extend(certificate.as_ref().and_then(|certificate| certificate.problem(self.now)));
         let host = spec.key.host.as_str();
-        problems.extend(shoal_rules::records::problem(state, host));
+        problems.extend(shoal_rules::ingress::dns_records::problem(state, host));
         let stale = self.stale_records.iter().find(|it| it.names.iter().any(|name| name == host));
         problems.extend(stale.map(|advice| advice.text_about(&format!("`{host}`"))));
         problems.extend(closed_by.map(ToString::to_string));
@@ -89,9 +89,9 @@ impl Viewer<'_> {
         );
         let issued = certificate.as_ref().and_then(|certificate| certificate.issued.as_ref());
         let findings = Findings {
-            is_cut_off: !self.has_entrance
+            is_cut_off: !self.has_ingress
                 || obstacle.is_some()
-                || stale.is_some_and(Advice::loses_all_visitors)
+                || stale.is_some_and(Advice::loses_all_clients)
                 || (ready_tasks == 0 && leads_to_tasks(spec)),
             has_certificate: issued.is_some_and(|issued| issued.not_after >= self.now),
             has_problems: !problems.is_empty(),
@@ -199,11 +199,11 @@ pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Ve
             }
         }
     }
-    lines.extend(shoal_rules::labels::explain(state, service.id));
+    lines.extend(shoal_rules::ingress::traefik_labels::explain(state, service.id));
     lines
 }
 
-/// The conditions that say that visitors of the service get no good answer.
+/// The conditions that say that clients of the service get no good answer.
 fn conditions(state: &State, id: ServiceId) -> impl Iterator<Item = &Condition> {
     let found = [
         state.condition(ConditionKind::RouteUnanswered, Subject::Service(id)),

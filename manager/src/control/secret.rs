@@ -3,11 +3,11 @@
 use super::handler::{Call, Handler};
 use shoal_model::Secret;
 use shoal_model::cluster::Redacted;
-use shoal_model::command::{ObjectKey, StoreAction};
 use shoal_model::control::request::{CreateSecret, ListSecrets, RemoveSecret, UpdateSecret};
 use shoal_model::secret::{Revision, SecretKind};
+use shoal_model::store::command::{ObjectKey, StoreAction};
 use shoal_rules::requests::secret::update;
-use shoal_rules::secret::{check_unused, creation};
+use shoal_rules::service::secret::{check_unused, creation};
 use shoal_rules::{Failure, guards};
 use shoal_store::State;
 

@@ -1,19 +1,20 @@
 //! Services: create, update, roll back, remove, list.
 
 use super::handler::{Call, Handler};
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, ObjectKey};
 use shoal_model::control::request::{
     CreateService, GetService, ListServices, RemoveService, ReviewNewVolumes, ReviewService,
     UpdateService,
 };
 use shoal_model::control::{Deployed, ServiceView};
+use shoal_model::store::command::{ACTIONS_PER_COMMAND_MAX, ObjectKey};
 use shoal_model::{Service, ServiceId, ServiceMode, Task, TaskState, Timestamp};
-use shoal_rules::crashes::Crashes;
+use shoal_rules::Failure;
+use shoal_rules::cluster::old_images;
 use shoal_rules::deployment::new_volumes;
 use shoal_rules::requests::service::{change, check_data, is_writer, warnings};
 use shoal_rules::service::{creation, live_service, removal};
+use shoal_rules::task::crashes::Crashes;
 use shoal_rules::task::serves;
-use shoal_rules::{Failure, old_images};
 use shoal_store::State;
 
 impl Handler for ListServices {

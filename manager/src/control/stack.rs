@@ -5,9 +5,8 @@ use super::plan;
 use super::variables::setter;
 use crate::context::Context;
 use crate::loops::forecast::Forecast;
-use crate::{host_paths, project_copies};
+use crate::{host_paths, uploaded_mounts};
 use futures_util::{FutureExt as _, future};
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     AbortStack, DeployStack, FailDeployment, GetProgress, GetStack, GetStackBasis, GetStackVersion,
     ListLockedStacks, ListPreviews, ListStacks, PromoteStack, RemoveStack, RollBackStack,
@@ -16,33 +15,38 @@ use shoal_model::control::request::{
 use shoal_model::control::{
     Deployed, LockedStack, PreviewView, ServiceProgress, SparedService, StackSummary, StackView,
 };
-use shoal_model::object::StoreObject as _;
-use shoal_model::release::Release;
-use shoal_model::sqlite::FindSqlite;
+use shoal_model::stack::release::Release;
 use shoal_model::stack::{self, Dialect, Item, Loss, Stack, StackBasis};
+use shoal_model::storage::sqlite::FindSqlite;
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::store::object::StoreObject as _;
 use shoal_model::{DeploymentId, Service, ServiceSpec};
-use shoal_rules::database::is_database;
+use shoal_rules::cluster::old_images;
+use shoal_rules::data::binds;
+use shoal_rules::data::database::is_database;
+use shoal_rules::data::host_paths::admission::{self, PathPlan};
+use shoal_rules::data::path_reports::PathAnswers;
+use shoal_rules::data::uploaded_mounts::review::Review;
+use shoal_rules::data::uploaded_mounts::rights;
+use shoal_rules::data::volumes::protection;
 use shoal_rules::deployment::new_volumes::{self, VolumePlan};
 use shoal_rules::deployment::order::Order;
 use shoal_rules::deployment::steps::Steps;
 use shoal_rules::deployment::{
-    binds, canary, dialect, feasibility, lost_routes, project_paths, restoration, sparing, sqlite,
+    canary, dialect, feasibility, lost_routes, project_paths, restoration, sparing, sqlite,
     volume_sharing,
 };
-use shoal_rules::host_paths::admission::{self, PathPlan};
-use shoal_rules::judge::{canary_health, is_doubtful};
-use shoal_rules::path_reports::PathAnswers;
-use shoal_rules::project_copies::review::Review;
-use shoal_rules::project_copies::rights;
+use shoal_rules::release_analysis::{canary_health, is_doubtful};
 use shoal_rules::requests::service::is_writer;
 use shoal_rules::requests::stack::{
     abort, all_items, check_name, committed, creations, earlier, find, last_good, numbered,
     promotion, removal, seal, staging,
 };
 use shoal_rules::requests::stack_commit::{build_log, check_writers, next_stack, trial};
+use shoal_rules::service::{self, progress};
+use shoal_rules::validate::preview;
 use shoal_rules::variables::{keeping, taking};
-use shoal_rules::volumes::protection;
-use shoal_rules::{Effect, Failure, access, old_images, preview, progress, service};
+use shoal_rules::{Effect, Failure, access};
 use shoal_store::State;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,22 +61,22 @@ impl Handler for GetProgress {
         let service = service::live_service(call.state, self.0)?;
         let mut progress = progress::of(call.state, service, call.context.clock.now().into());
         call.context.netfeeds.hold_back(call.state, service, &mut progress);
-        add_judgement(&call, service, &mut progress);
+        add_evaluation(&call, service, &mut progress);
         Ok(progress)
     }
 }
 
 /// Adds what the requests say about a release. A canary also gets its two versions.
-fn add_judgement(call: &Call<'_>, service: &Service, progress: &mut ServiceProgress) {
-    let judgements = &call.context.judgements;
-    let score = judgements.scores.borrow().get(&service.id).copied().unwrap_or_default();
+fn add_evaluation(call: &Call<'_>, service: &Service, progress: &mut ServiceProgress) {
+    let analysis_results = &call.context.analysis_results;
+    let score = analysis_results.scores.borrow().get(&service.id).copied().unwrap_or_default();
     progress.doubt = is_doubtful(score).then_some(score);
     if service.canary().is_none() {
         return;
     }
     let counters = call.context.netfeeds.traffic().tasks;
     progress.versions = progress::versions(call.state, service, &counters);
-    let alarms = judgements.alarms.borrow();
+    let alarms = analysis_results.alarms.borrow();
     progress.canary_health = Some(canary_health(progress, score, alarms.services.get(&service.id)));
 }
 
@@ -85,7 +89,7 @@ impl Handler for GetStack {
             let service = view.member.id.and_then(|id| call.state.service(id));
             if let Some((service, progress)) = service.zip(view.progress.as_mut()) {
                 call.context.netfeeds.hold_back(call.state, service, progress);
-                add_judgement(&call, service, progress);
+                add_evaluation(&call, service, progress);
             }
         }
         let lost = earlier(stack).filter(|version| check_images(&call, version).is_err());
@@ -362,7 +366,7 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
         .add_questions(&mut questions);
     let (answers, copies) = tokio::join!(
         host_paths::inspect(call.context, questions),
-        project_copies::refresh(call.context, call.state, Some(&request.name))
+        uploaded_mounts::refresh(call.context, call.state, Some(&request.name))
     );
     let outcome = plan::compute_aside(move || {
         try_version(&context, &state, &tried, &answers, &plan::time_limit(&cancel))
@@ -378,17 +382,17 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     deployed.restored_volumes.append(&mut volumes.notes);
     let items = all_items(call.state, &request)?;
     deployed.warnings.extend(Review::of(call.state, &request, &items, &copies).check()?);
-    let folders = paths.to_make(call.state, &deployed.plans);
-    deployed.warnings.extend(admission::notes(call.state, &folders));
+    let directories = paths.to_make(call.state, &deployed.plans);
+    deployed.warnings.extend(admission::notes(call.state, &directories));
     if request.plan {
         return Ok(deployed);
     }
     feasibility::check(call.state, &std::mem::take(&mut deployed.plans))?;
     let services = released.services_of_stack(&request.name).into_iter();
     let now = call.context.clock.now().into();
-    shoal_rules::group_waits::check_updates(call.state, &released, services, now)?;
-    let made = host_paths::make(call.context, folders.clone()).await;
-    paths.note_made(call.state, &folders, &made)?;
+    shoal_rules::orchestrator::group_waits::check_updates(call.state, &released, services, now)?;
+    let made = host_paths::make(call.context, directories.clone()).await;
+    paths.note_made(call.state, &directories, &made)?;
     let decide = |state: &State| {
         let steps = admitted(call.context, state, &request)?;
         let stack = next_stack(state, &steps, &request, call.context.author.clone())?;
@@ -416,9 +420,9 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     Ok(Deployed { number, ..deployed })
 }
 
-/// Deploys the version on a copy of the store. `answers` say which paths the nodes have. In Swarm's
-/// dialect the forecast refuses nothing, because there a service may wait for a node to come.
-/// The state that is returned has all specs of the version.
+/// Deploys the version on a copy of the store. `answers` say which paths the nodes have. With
+/// Swarm's defaults, the forecast refuses nothing, because there a service may wait for a node to
+/// come. The state that is returned has all specs of the version.
 fn try_version(
     context: &Context,
     state: &State,

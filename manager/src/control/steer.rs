@@ -1,4 +1,4 @@
-//! The user's hand on a service: pause, resume or abort its update, return to an earlier version,
+//! Manual control of a service: pause, resume or abort its update, roll back to an earlier version,
 //! run a job now.
 
 use super::handler::{Call, Handler};
@@ -9,10 +9,10 @@ use shoal_store::State;
 
 impl Handler for SteerService {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let is_lost = |image: &shoal_model::reference::Reference| {
+        let is_lost = |image: &shoal_model::image::reference::Reference| {
             call.context.lost_images.has(call.state, image)
         };
-        shoal_rules::old_images::check_steering(call.state, &self, &is_lost)?;
+        shoal_rules::cluster::old_images::check_steering(call.state, &self, &is_lost)?;
         let decide =
             |state: &State| Ok((steer(state, &self, call.repeated, call.context.clock.now())?, ()));
         call.context.propose_decided(call.state, decide).await

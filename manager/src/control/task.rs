@@ -5,8 +5,9 @@ use shoal_model::Task;
 use shoal_model::control::request::{
     CreateOneOff, GetTask, ListRepairedTasks, ListTasks, MayEnter, RemoveOneOff,
 };
+use shoal_rules::Failure;
 use shoal_rules::requests::task::one_off_removal;
-use shoal_rules::{Failure, one_off};
+use shoal_rules::service::one_off;
 use shoal_store::State;
 use std::sync::Arc;
 

@@ -17,7 +17,6 @@ use super::ControlApi;
 use crate::context::Context;
 use crate::testing::{Applied, CountingIds, LocalConsensus, ManualClock};
 use async_trait::async_trait;
-use shoal_model::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::control::request::{
     CreateService, ExplainService, GetService, ListTasks, RemoveService, UpdateCluster,
     UpdateService,
@@ -27,6 +26,7 @@ use shoal_model::control::{
 };
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::service::{UpdateState, UpdateStatus};
+use shoal_model::store::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::{
     ClusterSpec, NodeId, NodeRole, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId,
     TaskState, TaskStatus, Timestamp, testing,
@@ -234,7 +234,7 @@ async fn a_write_that_dials_a_dead_leader_goes_on_as_soon_as_there_is_another() 
         ControlApi::new(world.api.context.clone(), Arc::new(BlackHole), NodeId::from_bits(1));
     let node_id = NodeId::from_bits(2);
     let addr = "192.0.2.2:2377".parse().unwrap();
-    let leader = Some(shoal_model::session::ManagerPeer { node_id, addr, key: None });
+    let leader = Some(shoal_model::messages::session::ManagerPeer { node_id, addr, key: None });
     world.consensus.set_leadership(Leadership::Follower { leader });
     let write =
         tokio::time::timeout(std::time::Duration::from_millis(10), world.create(spec("web")));

@@ -3,7 +3,7 @@
 use super::handler::{Call, Handler};
 use crate::context::Context;
 use shoal_model::control::request::{CompareSecrets, EditVariables, GetVariables};
-use shoal_model::variables::VariablesView;
+use shoal_model::stack::variables::VariablesView;
 use shoal_rules::Failure;
 use shoal_rules::requests::stack::check_name;
 use shoal_rules::variables::authors::Setter;

@@ -8,23 +8,23 @@ use shoal_model::control::request::{
 };
 use shoal_model::volume::credentials::Credentials;
 use shoal_rules::Failure;
+use shoal_rules::data::volumes::failover::with_outcome;
+use shoal_rules::data::volumes::hold::accept;
 use shoal_rules::requests::volume::{
     backup, backup_credentials, policy_change, removal, repository_check, volume_to_change,
 };
-use shoal_rules::volumes::failover::with_verdict;
-use shoal_rules::volumes::hold::accept;
 use shoal_store::State;
 
 impl Handler for ListVolumes {
     async fn handle(self, call: Call<'_>) -> Result<Vec<Volume>, Failure> {
         let state = call.state;
         let now = call.context.clock.now();
-        Ok(state.volumes().map(|volume| with_verdict(state, volume, now)).collect())
+        Ok(state.volumes().map(|volume| with_outcome(state, volume, now)).collect())
     }
 }
 
-/// The holder's directory and the data that is set aside stay, as ordinary local volumes. Nodes
-/// remove their copies.
+/// The primary node's directory and the retained data stay, as ordinary local volumes. Nodes remove
+/// their copies.
 impl Handler for RemoveVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
         let Self { id } = self;

@@ -57,7 +57,7 @@ fn knows_copies(context: &Context, state: &State, volume: &Volume) -> bool {
     })
 }
 
-/// Works like [`await_node_silence`], for the holder of a volume.
+/// Works like [`await_node_silence`], for the primary node of a volume.
 pub(super) async fn await_silence(context: &Context, id: VolumeId) {
     let holder = context.store.view().volume(id).map(|volume| volume.node_id);
     if let Some(node_id) = holder {

@@ -1,4 +1,4 @@
-//! The requests that choose backups and restore them, or rehearse that.
+//! The requests that choose backups and restore them, or run restore tests.
 
 use super::handler::{Call, Handler};
 use super::volume_data::await_silence;
@@ -6,10 +6,10 @@ use shoal_model::Volume;
 use shoal_model::control::request::{RehearseVolume, RestoreVolumes};
 use shoal_model::volume::restore::{Decision, Goal, RestoreAnswer};
 use shoal_rules::Failure;
+use shoal_rules::data::volumes::restore::Planner;
 use shoal_rules::requests::volume_restore::{
-    Leader, Outcome, check, decide, rehearse, stranded, wanted,
+    Leader, Outcome, check, decide, stranded, test_restore, wanted,
 };
-use shoal_rules::volumes::restore::Planner;
 use shoal_store::State;
 
 impl Handler for RestoreVolumes {
@@ -56,7 +56,8 @@ impl Handler for RestoreVolumes {
 
 impl Handler for RehearseVolume {
     async fn handle(self, call: Call<'_>) -> Result<(), Failure> {
-        let decide = |state: &State| Ok((rehearse(state, &self, call.context.clock.now())?, ()));
+        let decide =
+            |state: &State| Ok((test_restore(state, &self, call.context.clock.now())?, ()));
         call.context.propose_decided(call.state, decide).await
     }
 }

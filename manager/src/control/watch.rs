@@ -9,13 +9,13 @@ use super::{node, secret, service};
 use crate::context::Context;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_model::access::{Access, Role};
-use shoal_model::command::ObjectKey;
 use shoal_model::control::{WatchEvent, WatchKind, WatchRequest, WatchStart};
 use shoal_model::network::Endpoint;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::store::command::ObjectKey;
 use shoal_model::{CredentialId, Network, Task, Version};
 use shoal_rules::access::{self, Sight};
-use shoal_rules::volumes::failover::with_verdict;
+use shoal_rules::data::volumes::failover::with_outcome;
 use shoal_store::consensus::{Leadership, Member};
 use shoal_store::{Entity, State, Subject, WatchItem, Watcher};
 use std::collections::BTreeSet;
@@ -267,7 +267,7 @@ impl Watch {
                 WatchEvent::Node(Box::new(view))
             }
             Entity::Network(it) => WatchEvent::Network(Box::new(Network::clone(&it))),
-            Entity::Volume(it) => WatchEvent::Volume(Box::new(with_verdict(
+            Entity::Volume(it) => WatchEvent::Volume(Box::new(with_outcome(
                 &self.view,
                 &it,
                 self.context.clock.now(),

@@ -1,42 +1,45 @@
-//! Finds out whether a node lives on another machine than the one that calls with its key.
+//! Detects whether a node is already running on a machine other than the one that connects with its
+//! key.
 
 use super::term::Term;
-use crate::claims::Lane;
-use shoal_model::clones::{Admission, AdmitMachine};
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::{NodeId, level};
+use crate::write_budget::Lane;
+use shoal_model::NodeId;
+use shoal_model::cluster::clones::{Admission, AdmitMachine};
+use shoal_model::cluster::level;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_rules::Failure;
-use shoal_rules::clones::{self, Applicant, Presence};
+use shoal_rules::cluster::clones::{self, Applicant, Presence};
 use shoal_store::State;
 use shoal_transport::PeerIdentity;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long one call waits for a verdict. An agent waits twice as long for its welcome.
-const VERDICT_WAIT_MAX: Duration = Duration::from_secs(1);
-const VERDICT_POLL_PERIOD: Duration = Duration::from_millis(20);
+/// How long one call waits for a decision. An agent waits twice as long for its welcome.
+const OUTCOME_WAIT_MAX: Duration = Duration::from_secs(1);
+const OUTCOME_POLL_PERIOD: Duration = Duration::from_millis(20);
 
-/// Judges a machine. The node's own one is admitted without any wait.
+/// Decides whether to admit a machine. The node's own machine is admitted immediately.
 pub(super) async fn decide(
     term: &Term,
     node_id: NodeId,
     applicant: Applicant,
 ) -> Result<Admission, Failure> {
-    let look = |roll_call| judge(term, &term.context.store.view(), node_id, applicant, roll_call);
+    let look =
+        |roll_call| evaluate(term, &term.context.store.view(), node_id, applicant, roll_call);
     if let granted @ Admission::Granted { .. } = look(None)? {
         return Ok(granted);
     }
     // A refusal stops tasks, so it must not come from an old view.
     term.context.fresh_view().await?;
     let roll_call = Some(term.call_roll(node_id));
-    let end = Instant::now() + VERDICT_WAIT_MAX;
+    let end = Instant::now() + OUTCOME_WAIT_MAX;
     loop {
         let answer = look(roll_call)?;
         if answer != Admission::Pending || Instant::now() >= end {
             return Ok(answer);
         }
-        sleep(VERDICT_POLL_PERIOD).await;
+        sleep(OUTCOME_POLL_PERIOD).await;
     }
 }
 
@@ -57,7 +60,7 @@ pub(super) async fn answer(
     if request.mark.is_none() {
         return decide(term, node_id, applicant).await;
     }
-    let answer = judge(term, &state, node_id, applicant, None)?;
+    let answer = evaluate(term, &state, node_id, applicant, None)?;
     if state.feature_level() >= level::V0_3
         && let Some(next) = clones::noted(node, request, addr, answer)
     {
@@ -69,7 +72,7 @@ pub(super) async fn answer(
     Ok(answer)
 }
 
-fn judge(
+fn evaluate(
     term: &Term,
     state: &State,
     node_id: NodeId,
@@ -85,5 +88,5 @@ fn judge(
         has_answered: session.zip(roll_call).is_some_and(|(it, number)| it.answered >= number),
     };
     drop(live);
-    Ok(clones::judge(state, node, applicant, presence))
+    Ok(clones::evaluate(state, node, applicant, presence))
 }

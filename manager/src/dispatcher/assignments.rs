@@ -1,13 +1,13 @@
 //! Which tasks a node must receive, and when it must be notified of a change.
 
-use shoal_model::command::ObjectKey;
-use shoal_model::session::{
+use shoal_model::messages::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, CHANGES_PER_MESSAGE_MAX,
 };
+use shoal_model::store::command::ObjectKey;
 use shoal_model::volume::found::Standstill;
 use shoal_model::{NodeId, Task, TaskId, TaskSpec, TaskState, codec};
-use shoal_rules::task_files;
-use shoal_rules::volumes::stamps::standstill;
+use shoal_rules::data::volumes::markers::standstill;
+use shoal_rules::task::files;
 use shoal_store::{Change, Entity, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -130,7 +130,7 @@ pub fn complete(
 ) -> Vec<AssignmentsMessage> {
     let tasks =
         || state.tasks_by_node(node_id).map(|task| &**task).filter(|it| belongs(it, node_id));
-    let files = task_files::of_tasks(state, tasks());
+    let files = files::of_tasks(state, tasks());
     let changes = files.into_iter().chain(tasks().flat_map(|task| changes_for(state, task, holds)));
     let standstill = standstill(state, node_id);
     let messages = messages(AssignmentsKind::Complete, changes, sequence).into_iter();
@@ -149,7 +149,7 @@ pub fn incremental(
 ) -> Vec<AssignmentsMessage> {
     let tasks: Vec<_> = tasks.into_iter().collect();
     let stored = tasks.iter().filter_map(|id| state.task(*id)).map(|task| &**task);
-    let files = task_files::of_tasks(state, stored.filter(|task| belongs(task, node_id)));
+    let files = files::of_tasks(state, stored.filter(|task| belongs(task, node_id)));
     let changes = tasks.into_iter().flat_map(|id| changes_of(state, node_id, id, holds));
     messages(AssignmentsKind::Incremental, files.into_iter().chain(changes), sequence)
 }

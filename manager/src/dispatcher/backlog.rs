@@ -5,14 +5,16 @@
 //! nothing.
 
 use super::liveness::HOLD_MAX;
-use crate::claims::{Lane, yield_to_rivals};
 use crate::context::Context;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
-use shoal_model::session::NodeVolumes;
+use crate::write_budget::Lane;
+use shoal_model::cluster::level;
+use shoal_model::messages::session::NodeVolumes;
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{
     Node, NodeDescription, NodeId, NodeState, NodeStatus, TaskId, TaskState, TaskStatus, Volume,
-    codec, level,
+    codec,
 };
+use shoal_rules::cluster::claims::yield_to_rivals;
 use shoal_store::{State, accepts_report};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -245,7 +247,7 @@ fn materialized(
 fn volume_removed(state: &State, node_id: NodeId, name: &str) -> Option<StoreAction> {
     let volume = state.volume_by_name(node_id, name)?;
     // Copies would go with the record, and they may be all that is left. An operation removes
-    // directories by itself.
+    // directories on its own.
     let is_busy = volume.status.operation.is_some() || volume.status.awaits_data;
     if is_busy || volume.whole_copies().next().is_some() || state.unsettled_node(volume).is_some() {
         return None;

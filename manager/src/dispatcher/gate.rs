@@ -1,5 +1,5 @@
-//! The drain gate: a task that others may send new connections to receives its stop request only
-//! once none of them does.
+//! Connection draining: a task that may get new connections receives its stop request only once no
+//! node sends it any.
 //!
 //! A task leaves rotation with the entry that marks it for stopping. Its own node is notified when
 //! every node with a live lease has applied that version of the networks, or when the leases of
@@ -14,8 +14,9 @@
 use super::assignments::node_concerned;
 use super::leases::CONFIRMED_FOR;
 use crate::netfeed::is_reachable;
+use shoal_model::cluster::level;
 use shoal_model::spec::{EndpointMode, OnPartition};
-use shoal_model::{NodeId, Task, TaskId, TaskState, Version, level};
+use shoal_model::{NodeId, Task, TaskId, TaskState, Version};
 use shoal_rules::task::{in_rotation, is_lost};
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};

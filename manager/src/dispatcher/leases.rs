@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A heartbeat is answered if it has arrived at most this long after a majority of the managers was
-/// last heard: less than [`shoal_model::fence::MARGIN`].
+/// last heard: less than [`shoal_model::primitives::fencing::MARGIN`].
 pub(super) const CONFIRMED_FOR: Duration = Duration::from_millis(700);
 
 /// How often a session whose heartbeats wait looks whether the majority was heard again.
@@ -39,7 +39,7 @@ pub enum Renewal {
 }
 
 impl SessionLease {
-    /// Begins a session. `is_going_down`: the verdict that the node is down is being stored.
+    /// Begins a session. `is_going_down`: the decision that the node is down is being stored.
     pub fn new(state: &State, node_id: NodeId, is_going_down: bool) -> Self {
         Self { was_down: is_refused(state, node_id, is_going_down) }
     }

@@ -4,7 +4,7 @@ use super::liveness::Liveness;
 use super::outbox::Outbox;
 use super::writer::Receipt;
 use parking_lot::Mutex;
-use shoal_model::id::BootId;
+use shoal_model::primitives::id::BootId;
 use shoal_model::{NodeId, SessionId, TaskId};
 use std::collections::BTreeMap;
 use std::net::IpAddr;

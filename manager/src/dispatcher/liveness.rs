@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time between two looks at all nodes while one of them is in doubt.
+/// Time between two checks of all nodes while one of them is suspected to be down.
 pub const TICK_PERIOD: Duration = Duration::from_millis(50);
 
 /// How long a node that has announced a restart may be silent.
@@ -16,7 +16,7 @@ pub(super) const HOLD_MAX: Duration = Duration::from_secs(60);
 const LATENESS_IGNORED: Duration = Duration::from_millis(20);
 
 /// A leader that was stalled for this long has lost its connections, so every node gets a fresh
-/// down limit.
+/// node timeout.
 const LATENESS_FORGIVEN_ALL: Duration = Duration::from_secs(1);
 
 /// When each node was last heard from, counting only time in which this leader could receive.
@@ -44,7 +44,7 @@ struct LastContact {
 }
 
 impl Liveness {
-    /// Starts when the leader starts: every node has a full down limit from here.
+    /// Starts when the leader starts: every node has a full node timeout from here.
     pub fn new(now: Instant) -> Self {
         Self {
             started: LastContact { at: now, deaf: Duration::ZERO, signed_off: false },
@@ -61,7 +61,7 @@ impl Liveness {
         self.nodes.insert(node_id, LastContact { at: now, deaf, signed_off: false });
     }
 
-    /// Gives all nodes that have not been heard yet a full down limit from `now`.
+    /// Gives all nodes that have not been heard yet a full node timeout from `now`.
     pub fn extend_grace(&mut self, now: Instant) {
         self.arrival = Some(LastContact { at: now, deaf: self.deaf, signed_off: false });
     }
@@ -72,8 +72,8 @@ impl Liveness {
     }
 
     /// The node said good-bye. It no longer counts as in contact, but its silence begins only now.
-    /// Otherwise the watchdog would judge it while the good-bye is on its way into the store, and
-    /// overwrite that.
+    /// Otherwise the watchdog would declare it down while the good-bye is on its way into the
+    /// store, and overwrite that.
     pub fn signed_off(&mut self, node_id: NodeId, now: Instant) {
         self.nodes.insert(node_id, LastContact { at: now, deaf: self.deaf, signed_off: true });
     }

@@ -1,14 +1,14 @@
-//! When most nodes fall silent at once, the fault is probably in the managers' own network. Moving
-//! every task onto the few nodes that are left would turn that into an outage, so for a while no
-//! node is declared down.
+//! When most nodes become unreachable at once, the fault is probably in the managers' own network.
+//! Moving every task onto the few nodes that are left would turn that into an outage, so for a
+//! while no node is declared down.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// With fewer silent nodes than this, it is just as likely that they have really failed.
+/// With fewer unreachable nodes than this, it is just as likely that they have really failed.
 const SILENT_MIN: usize = 3;
 
-/// The longest time for which no task is replaced while most nodes are silent. The cluster's
+/// The longest time for which no task is replaced while most nodes are unreachable. The cluster's
 /// slowdown multiplies both this and `RECONNECT_TIME`.
 pub(super) const GRACE: Duration = Duration::from_secs(60);
 
@@ -23,13 +23,13 @@ pub(super) struct Census {
     pub(super) silent: usize,
 }
 
-/// A time in which most nodes are silent.
+/// A time in which most nodes are unreachable.
 #[derive(Debug, Clone, Copy)]
 struct Episode {
     began: Instant,
     /// When most nodes were last seen to be silent.
     last_seen: Instant,
-    /// The count with the most silent nodes.
+    /// The count with the most unreachable nodes.
     worst: Census,
 }
 
@@ -62,7 +62,7 @@ impl MassSilence {
 mod tests {
     use super::*;
 
-    /// Each step is the second, the silent nodes, all nodes, and whether the leader waits.
+    /// Each step is the second, the unreachable nodes, all nodes, and whether the leader waits.
     fn check(steps: &[(u64, usize, usize, bool)]) {
         let mut watch = MassSilence::default();
         let start = Instant::now();

@@ -1,9 +1,10 @@
-//! The dispatcher: streams assignments to each node, receives statuses, and detects silent nodes.
+//! The dispatcher: streams assignments to each node, receives statuses, and detects unreachable
+//! nodes.
 //!
 //! The dispatcher runs on the leader only and keeps only the data that it received: sessions and
 //! heartbeats live in memory, and its decisions go into the store like every loop's. A closed
-//! connection means nothing by itself, because a daemon may come back; only silence for the down
-//! limit makes a node DOWN.
+//! connection means nothing on its own, because a daemon may come back; only silence for the node
+//! timeout makes a node DOWN.
 //!
 //! * `admission`: which machine gets the session, if several have a node's key.
 //! * [`assignments`]: which tasks a node must know, pure.
@@ -13,7 +14,7 @@
 //! * `mass_silence`: whether so many nodes are silent that none is declared down, pure.
 //! * `outbox`: a session's unsent changes, coalesced per task.
 //! * `router`: follows the store and fills the outboxes of the nodes concerned.
-//! * [`watchdog`]: declares silent nodes down.
+//! * [`watchdog`]: declares unreachable nodes down.
 //! * `writer`: puts everything that sessions report into as few entries as possible.
 //! * [`leases`]: who may still hold a lease, and whether this manager may renew one.
 //! * `session`: one node's stream; `prolongation`: its heartbeats while that stream is busy.
@@ -52,8 +53,8 @@ use live::Live;
 use liveness::Liveness;
 use parking_lot::Mutex;
 use shoal_model::NodeId;
+use shoal_model::messages::session::{ManagerMessage, ManagerPeer};
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::session::{ManagerMessage, ManagerPeer};
 use shoal_store::consensus::Leadership;
 use shoal_transport::{Peer, RpcStream, StreamError};
 use std::collections::BTreeMap;

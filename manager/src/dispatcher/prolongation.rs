@@ -4,8 +4,8 @@
 use super::leases::{Unanswered, is_refused};
 use super::term::Term;
 use shoal_model::NodeId;
+use shoal_model::messages::session::{LeaseProlonged, ProlongLease};
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::session::{LeaseProlonged, ProlongLease};
 
 pub(super) async fn answer(
     term: &Term,

@@ -5,8 +5,8 @@ use super::assignments::standstill_concerned;
 use super::outbox::Outbox;
 use super::term::Term;
 use crate::role_manager::manager_peers;
-use shoal_model::command::ObjectKey;
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::store::command::ObjectKey;
 use shoal_model::{ClusterSpec, Node, NodeId};
 use shoal_store::{
     Change, ChangeBatch, ChangeKind, Entity, WatchItem, Watcher, holds_node, role_now,

@@ -8,19 +8,20 @@ use super::leases::{Renewal, SessionLease, Unanswered};
 use super::outbox::{Outbox, Pending};
 use super::term::Term;
 use super::writer::Report;
-use crate::claims::{Checked, Lane, Reporter, yield_to_rivals};
 use crate::role_manager::manager_peers;
+use crate::write_budget::Lane;
 use futures_util::future::{BoxFuture, OptionFuture};
-use shoal_model::clones::Admission;
+use shoal_model::cluster::clones::Admission;
+use shoal_model::cluster::level;
+use shoal_model::cluster::node::{NodeDescription, NodeState, NodeStatus};
 use shoal_model::cluster::{CloudMetadata, Heartbeats, Trust};
-use shoal_model::command::StoreAction;
-use shoal_model::id::BootId;
-use shoal_model::level;
-use shoal_model::node::{NodeDescription, NodeState, NodeStatus};
+use shoal_model::messages::session::{AssignmentsMessage, ManagerMessage, NodeMessage};
+use shoal_model::primitives::id::BootId;
 use shoal_model::rpc::RpcError;
-use shoal_model::session::{AssignmentsMessage, ManagerMessage, NodeMessage};
+use shoal_model::store::command::StoreAction;
 use shoal_model::{NodeId, SessionId, Task};
-use shoal_rules::clones::Applicant;
+use shoal_rules::cluster::claims::{Checked, Reporter, yield_to_rivals};
+use shoal_rules::cluster::clones::Applicant;
 use shoal_store::consensus::ProposeError;
 use shoal_store::{State, role_now};
 use shoal_transport::{Peer, PeerIdentity, RpcReceiver, RpcSender, RpcStream, StreamError};
@@ -210,7 +211,7 @@ fn record_refusal(term: &Term, node_id: NodeId, description: NodeDescription, re
         return;
     };
     // The status is written only for a node that is already down or has a hold. Otherwise this
-    // write could undo the watchdog's verdict.
+    // write could undo the watchdog's decision.
     let settled = node.status.state == NodeState::Down || node.hold_until.is_some();
     if settled && node.status.message != reason {
         let claim = (description, node.status.addr.as_str());
@@ -409,7 +410,7 @@ impl Active {
                 return Err(SessionError::Protocol("a second hello in one session"));
             }
             NodeMessage::Heartbeat { .. } if self.term.is_replaced(self.node_id, self.boot) => {
-                // The agent learns the verdict when it asks for its next session.
+                // The agent learns the decision when it asks for its next session.
                 self.outbox.close("another machine was chosen for this node".to_owned());
             }
             NodeMessage::Present(number) => self.term.record_answer(self.node_id, self.id, number),
@@ -513,8 +514,8 @@ impl Active {
         self.term.writer.report(Report { actions, ack })
     }
 
-    /// A node without budget is not signed off. It is declared down once it has been silent for the
-    /// down limit.
+    /// A node without budget is not signed off. It is declared down once it has been unreachable
+    /// for the node timeout.
     fn goodbye(&self) {
         let node_id = self.node_id;
         let status = NodeStatus {

@@ -6,7 +6,7 @@ use super::outbox::Outbox;
 use super::writer::{Receipt, Writer};
 use crate::context::Context;
 use parking_lot::Mutex;
-use shoal_model::id::BootId;
+use shoal_model::primitives::id::BootId;
 use shoal_model::{NodeId, SessionId, Task};
 use shoal_store::State;
 use std::net::IpAddr;
@@ -82,9 +82,10 @@ impl Term {
         state.node(node_id).zip(boot).is_some_and(|(node, boot)| node.choice_about(boot).is_some())
     }
 
-    /// Whether the verdict that the node is down is on its way into the store. It gets no lease
-    /// then: the wait for its fenced tasks assumes that the last one began a down limit before the
-    /// verdict. Ask this before taking a view, or a verdict that commits in between is in neither.
+    /// Whether the decision that the node is down is on its way into the store. It gets no lease
+    /// then: the wait for its fenced tasks assumes that the last one began a node timeout before
+    /// the decision. Ask this before taking a view, or a decision that commits in between is in
+    /// neither.
     pub(super) fn is_going_down(&self, node_id: NodeId) -> bool {
         self.live.lock().down_reports.get(&node_id).is_some_and(Receipt::is_pending)
     }

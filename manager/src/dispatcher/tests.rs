@@ -9,13 +9,13 @@ use crate::context::Context;
 use crate::netfeed::NetFeeds;
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
-use shoal_model::level::FEATURE_LEVEL;
-use shoal_model::node::{NodeDescription, NodeState};
-use shoal_model::session::{
+use shoal_model::cluster::level::FEATURE_LEVEL;
+use shoal_model::cluster::node::{NodeDescription, NodeState};
+use shoal_model::messages::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, ManagerMessage, ManagerPeer,
     NodeMessage, NodeVolumes,
 };
+use shoal_model::store::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::{
     ClusterId, ClusterSpec, NodeId, NodeRole, NodeStatus, RaftNodeId, Service, ServiceId,
     ServiceSpec, Task, TaskId, TaskState, Timestamp, Version, testing,
@@ -178,12 +178,12 @@ impl Fixture {
             volume_feeds: crate::volume_feeds::VolumeFeeds::default(),
             lost_quorum: Default::default(),
             is_reached: Default::default(),
-            judgements: Default::default(),
+            analysis_results: Default::default(),
             lost_images: Default::default(),
             ingress: Default::default(),
             lookups: Default::default(),
             providers: crate::dns_providers::Providers::default(),
-            budgets: crate::claims::Budgets::default(),
+            budgets: crate::write_budget::Budgets::default(),
             turns: Arc::default(),
             writer_turn: Arc::default(),
             share_turn: Arc::default(),
@@ -361,7 +361,10 @@ async fn desired_states_and_removals_are_told_and_statuses_are_not() {
     let ended = testing::status(TaskState::Shutdown);
     let gone = vec![
         StoreAction::SetTaskStatus { task_id: id, status: Box::new(ended) },
-        StoreAction::Remove { key: shoal_model::command::ObjectKey::Task(id), version: None },
+        StoreAction::Remove {
+            key: shoal_model::store::command::ObjectKey::Task(id),
+            version: None,
+        },
     ];
     fixture.consensus.propose(gone).await.unwrap();
     let told = next_assignments(&mut stream).await;
@@ -539,7 +542,7 @@ async fn the_new_leader_of_a_large_cluster_waits_for_as_long_as_nodes_arrive() {
     fixture.consensus.propose(vec![update]).await.unwrap();
     fixture.consensus.leadership.send_replace(Leadership::Leader { term: 2 });
     let elected_at = tokio::time::Instant::now();
-    // Only a node's first session counts, or one node could put the verdict off for ever.
+    // Only a node's first session counts, or one node could put the decision off for ever.
     for (second, node) in [(2, nodes[0]), (5, nodes[1]), (7, nodes[0]), (9, nodes[1])] {
         tokio::time::sleep_until(elected_at + Duration::from_secs(second)).await;
         fixture.session(node).await;

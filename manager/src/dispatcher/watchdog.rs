@@ -1,14 +1,14 @@
-//! Marks nodes DOWN when they have been silent for the down limit, UNKNOWN when a new leader has
-//! not heard from them yet or when most nodes are silent, and READY again when they are heard from
-//! while stored in another state.
+//! Marks nodes DOWN when they have been unreachable for the node timeout, UNKNOWN when a new leader
+//! has not heard from them yet or when most nodes are unreachable, and READY again when they are
+//! heard from while stored in another state.
 
 use super::live::{Live, Session};
 use super::liveness::{HOLD_MAX, Liveness, TICK_PERIOD};
 use super::mass_silence::{Census, GRACE, MassSilence};
 use super::term::Term;
 use super::writer::Report;
-use shoal_model::command::StoreAction;
-use shoal_model::session::HELD_LEASE;
+use shoal_model::messages::session::HELD_LEASE;
+use shoal_model::store::command::StoreAction;
 use shoal_model::{Node, NodeId, NodeState, NodeStatus};
 use shoal_store::State;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ const ALIVE_SILENCE_MAX: Duration = Duration::from_secs(1);
 const CALM_PERIOD: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(term: &Term) {
-    // Verdicts that were reported but are not in the view yet.
+    // Decisions that were reported but are not in the view yet.
     let mut reported = BTreeMap::new();
     let mut mass_silence = MassSilence::default();
     let mut pause = TICK_PERIOD;
@@ -40,7 +40,7 @@ pub(super) async fn run(term: &Term) {
             live.liveness.look(now, pause);
             let look = LivenessCheck::new(&state, &live, now);
             let outage = mass_silence.observe(look.census(), now, state.slowdown());
-            let actions = look.verdicts(outage, &mut reported);
+            let actions = look.outcomes(outage, &mut reported);
             pause = if reported.is_empty() { look.pause() } else { look.tick() };
             // Queued under the lock: a hello that comes later is written later.
             if !actions.is_empty() && !report(term, &mut live, actions) {
@@ -55,15 +55,15 @@ pub(super) async fn run(term: &Term) {
     }
 }
 
-/// The statuses that one check of all nodes writes, unless most nodes are silent. The nodes keep
-/// their stored addresses.
-pub fn verdicts(state: &State, liveness: &Liveness, now: Instant) -> Vec<StoreAction> {
+/// The statuses that one check of all nodes writes, unless most nodes are unreachable. The nodes
+/// keep their stored addresses.
+pub fn outcomes(state: &State, liveness: &Liveness, now: Instant) -> Vec<StoreAction> {
     let down_limit = state.heartbeats().down_limit;
     let check = LivenessCheck { state, liveness, sessions: &BTreeMap::new(), now, down_limit };
-    check.verdicts(None, &mut BTreeMap::new())
+    check.outcomes(None, &mut BTreeMap::new())
 }
 
-/// Queues the verdicts, and notes which nodes they declare down. False: the queue is full.
+/// Queues the decisions, and notes which nodes they declare down. False: the queue is full.
 fn report(term: &Term, live: &mut Live, actions: Vec<StoreAction>) -> bool {
     let mut down = Vec::new();
     for action in &actions {
@@ -87,7 +87,7 @@ enum NodeLiveness {
     Ready,
     /// This leader has not heard the node yet.
     NoContact,
-    /// The node would be down, but most nodes are silent.
+    /// The node would be down, but most nodes are unreachable.
     Spared,
     Down,
 }
@@ -106,13 +106,13 @@ impl<'a> LivenessCheck<'a> {
         Self { state, liveness, sessions, now, down_limit: state.heartbeats().down_limit }
     }
 
-    /// The time until the next look while a node is in doubt.
+    /// The time until the next check while a node is suspected to be down.
     fn tick(&self) -> Duration {
         TICK_PERIOD * self.state.slowdown()
     }
 
-    /// The time until the next look. A node is in doubt if it has had no contact with this leader,
-    /// or has been silent for half the down limit.
+    /// The time until the next check. A node is suspect if it has had no contact with this leader,
+    /// or has been unreachable for half the node timeout.
     fn pause(&self) -> Duration {
         let calm = (CALM_PERIOD * self.state.slowdown()).min(self.down_limit / 4);
         let is_in_doubt = |node: &Node| {
@@ -142,7 +142,7 @@ impl<'a> LivenessCheck<'a> {
     }
 
     /// Nodes that are cut off together have sent their last heartbeats at different moments.
-    /// Counting from half the down limit includes all of them before the first would be declared
+    /// Counting from half the node timeout includes all of them before the first would be declared
     /// down.
     fn census(&self) -> Census {
         let expected = self.state.nodes().filter(|node| self.is_expected(node));
@@ -152,8 +152,8 @@ impl<'a> LivenessCheck<'a> {
         })
     }
 
-    /// The statuses to write. `reported` remembers verdicts until the store shows them.
-    fn verdicts(
+    /// The statuses to write. `reported` remembers decisions until the store shows them.
+    fn outcomes(
         &self,
         outage: Option<Census>,
         reported: &mut BTreeMap<NodeId, NodeLiveness>,
@@ -161,12 +161,12 @@ impl<'a> LivenessCheck<'a> {
         let mut actions = Vec::new();
         let mut current = BTreeMap::new();
         for node in self.state.nodes() {
-            let Some(verdict) = self.verdict(node, outage.is_some()) else {
+            let Some(outcome) = self.outcome(node, outage.is_some()) else {
                 continue;
             };
-            current.insert(node.id, verdict);
-            if reported.get(&node.id) != Some(&verdict) {
-                let status = self.status(node, verdict, outage.unwrap_or_default());
+            current.insert(node.id, outcome);
+            if reported.get(&node.id) != Some(&outcome) {
+                let status = self.status(node, outcome, outage.unwrap_or_default());
                 let node_id = node.id;
                 actions.push(StoreAction::SetNodeStatus { node_id, status, description: None });
             }
@@ -175,7 +175,7 @@ impl<'a> LivenessCheck<'a> {
         actions
     }
 
-    fn verdict(&self, node: &Node, most_are_silent: bool) -> Option<NodeLiveness> {
+    fn outcome(&self, node: &Node, most_are_silent: bool) -> Option<NodeLiveness> {
         let silence = self.silence(node);
         let is_in_contact = self.liveness.is_in_contact(node.id);
         if silence >= self.down_limit && self.is_expected(node) {
@@ -183,28 +183,28 @@ impl<'a> LivenessCheck<'a> {
         }
         let slowdown = self.state.slowdown();
         if node.status.state == NodeState::Ready {
-            // The rebalancer relies on a dead node not being ready after the down limit, however
+            // The rebalancer relies on a dead node not being ready after the node timeout, however
             // many others arrive.
             let is_late = silence >= UNKNOWN_AFTER * slowdown
                 || self.liveness.silence(node.id, self.now) >= self.down_limit;
             return (!is_in_contact && is_late).then_some(NodeLiveness::NoContact);
         }
-        // Another verdict may have been on its way into the store when the node came back.
+        // Another decision may have been on its way into the store when the node came back.
         (is_in_contact && silence < ALIVE_SILENCE_MAX * slowdown).then_some(NodeLiveness::Ready)
     }
 
-    fn status(&self, node: &Node, verdict: NodeLiveness, outage: Census) -> NodeStatus {
+    fn status(&self, node: &Node, outcome: NodeLiveness, outage: Census) -> NodeStatus {
         let silence = self.silence(node);
         let Census { nodes, silent } = outage;
-        let (state, message) = match verdict {
+        let (state, message) = match outcome {
             NodeLiveness::Ready => (NodeState::Ready, String::new()),
             NodeLiveness::NoContact => {
                 (NodeState::Unknown, "no heartbeat since the leader changed".to_owned())
             }
             NodeLiveness::Spared => {
-                warn!(node_id = %node.id, silent, nodes, "most nodes are silent; not replacing the tasks of this one yet");
+                warn!(node_id = %node.id, silent, nodes, "most nodes are unreachable; not replacing the tasks of this one yet");
                 let message = format!(
-                    "{silent} of {nodes} nodes fell silent at once, so the fault is probably in \
+                    "{silent} of {nodes} nodes became unreachable at once, so the fault is probably in \
                      the managers' own network; no task is replaced for up to {} s",
                     (GRACE * self.state.slowdown()).as_secs()
                 );

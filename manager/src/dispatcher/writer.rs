@@ -4,7 +4,7 @@
 use super::outbox::Outbox;
 use crate::context::Context;
 use shoal_model::codec;
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
+use shoal_model::store::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
 use shoal_store::consensus::ProposeError;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Receipt {
 pub(super) struct Writer {
     sender: mpsc::Sender<(Report, Arc<OwnedSemaphorePermit>)>,
     /// One permit for each byte that may still be queued.
-    room: Arc<Semaphore>,
+    capacity: Arc<Semaphore>,
 }
 
 /// The receiving side of the queue of reports, which the writing loop owns.
@@ -53,8 +53,8 @@ pub(super) struct Queue(mpsc::Receiver<(Report, Arc<OwnedSemaphorePermit>)>);
 impl Writer {
     pub(super) fn new() -> (Self, Queue) {
         let (sender, receiver) = mpsc::channel(REPORTS_WAITING_MAX);
-        let room = Arc::new(Semaphore::new(REPORTS_WAITING_BYTES_MAX as usize));
-        (Self { sender, room }, Queue(receiver))
+        let capacity = Arc::new(Semaphore::new(REPORTS_WAITING_BYTES_MAX as usize));
+        (Self { sender, capacity }, Queue(receiver))
     }
 
     /// Queues without waiting: a session must go on answering heartbeats. False: the queue is full.
@@ -67,10 +67,10 @@ impl Writer {
         let bytes =
             codec::encode(&report.actions).ok().and_then(|bytes| bytes.len().try_into().ok());
         let bytes = bytes.unwrap_or(u32::MAX).min(REPORTS_WAITING_BYTES_MAX);
-        let room = Arc::clone(&self.room).try_acquire_many_owned(bytes);
-        let receipt = room.ok().map(Arc::new).and_then(|room| {
-            let receipt = Receipt(Arc::downgrade(&room));
-            self.sender.try_send((report, room)).is_ok().then_some(receipt)
+        let capacity = Arc::clone(&self.capacity).try_acquire_many_owned(bytes);
+        let receipt = capacity.ok().map(Arc::new).and_then(|capacity| {
+            let receipt = Receipt(Arc::downgrade(&capacity));
+            self.sender.try_send((report, capacity)).is_ok().then_some(receipt)
         });
         if receipt.is_none() {
             warn!(
@@ -86,11 +86,11 @@ impl Queue {
         while let Some(first) = self.0.recv().await {
             let mut actions = Vec::new();
             let mut acks = Vec::new();
-            // The room is given back when the entry is written.
+            // The budget is released when the entry is written.
             let mut rooms = Vec::new();
             let mut next = Some(first);
-            while let Some((mut report, room)) = next {
-                rooms.push(room);
+            while let Some((mut report, capacity)) = next {
+                rooms.push(capacity);
                 actions.append(&mut report.actions);
                 acks.extend(report.ack);
                 next = if actions.len() < ACTIONS_PER_COMMAND_MAX {

@@ -5,13 +5,13 @@ use base64::prelude::BASE64_STANDARD_NO_PAD;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 use shoal_http::Url;
-use shoal_model::certificate::{AcmeSettings, ApiAccess, DnsProvider};
+use shoal_model::ingress::certificate::{AcmeSettings, ApiAccess, DnsProvider};
 use shoal_model::secret::SecretKind;
 use shoal_store::State;
 
 const TOKEN_BYTES_MAX: usize = 1024;
 
-/// Why a provider or an authority can't be asked with these settings.
+/// Why a provider or a CA can't be asked with these settings.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
     /// The name is not repeated, because a user may have given the token itself.
@@ -64,7 +64,7 @@ pub(super) fn token(state: &State, access: &ApiAccess) -> Result<String, AccessE
     Ok(text)
 }
 
-/// The additional roots for the servers of the authority and the providers.
+/// The additional roots for the servers of the CA and the providers.
 pub(crate) fn roots(settings: &AcmeSettings) -> Result<Vec<CertificateDer<'static>>, AccessError> {
     let Some(pem) = &settings.directory_roots else { return Ok(Vec::new()) };
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
@@ -81,8 +81,7 @@ pub(crate) fn secret_text(state: &State, name: &str) -> Result<String, AccessErr
     Ok(String::from_utf8_lossy(&secret.newest.data.0).trim().to_owned())
 }
 
-/// The key in a secret. Authorities write theirs in one alphabet of Base64, and DNS servers in the
-/// other.
+/// The key in a secret. CAs write theirs in one alphabet of Base64, and DNS servers in the other.
 pub(crate) fn secret_key(state: &State, name: &str) -> Result<Vec<u8>, AccessError> {
     let text = secret_text(state, name)?.replace('-', "+").replace('_', "/");
     let key = BASE64_STANDARD_NO_PAD.decode(text.trim_end_matches('='));

@@ -10,7 +10,7 @@ use http::{Method, StatusCode};
 use parking_lot::Mutex;
 use serde_json::Value;
 use shoal_http::{Client, Payload, Request, RequestError, parse_url, read_body};
-use shoal_model::error::{chain, printable};
+use shoal_model::primitives::error::{chain, printable};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -80,7 +80,7 @@ impl Api {
             }
             Err(_) => return Err(self.unavailable("no answer")),
         };
-        self.judge(&head, &body)
+        self.evaluate(&head, &body)
     }
 
     /// The elements of the array `field` on all pages of a list. `path` has a query.
@@ -143,7 +143,7 @@ impl Api {
         Ok((head, read_body(http::Response::new(body), BODY_BYTES_MAX).await?))
     }
 
-    fn judge(&self, head: &Parts, body: &[u8]) -> Result<Value, ProviderError> {
+    fn evaluate(&self, head: &Parts, body: &[u8]) -> Result<Value, ProviderError> {
         let dialect = self.dialect;
         let status = head.status;
         let header = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
@@ -164,7 +164,9 @@ impl Api {
         }
         let code = self.quote(&answer.pointer(dialect.code_at).map(word).unwrap_or_default());
         let reason = match answer.pointer(dialect.message_at).and_then(Value::as_str) {
-            _ if status.is_redirection() => format!("{status}; a token follows no redirect"),
+            _ if status.is_redirection() => {
+                format!("{status}; requests with a token do not follow redirects")
+            }
             Some(message) => format!("{} ({code})", self.quote(message)),
             None => status.to_string(),
         };

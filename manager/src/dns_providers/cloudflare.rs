@@ -6,7 +6,7 @@ use super::limit::Share;
 use super::zone::{Edit, Zone, canonical, format_value, parse_value};
 use http::Method;
 use serde_json::{Value, json};
-use shoal_model::dns_record::{Record, RecordData};
+use shoal_model::ingress::dns_record::{Record, RecordData};
 use std::time::Duration;
 
 /// Cloudflare allows 1200 requests in five minutes, and blocks all of the user's tokens for five

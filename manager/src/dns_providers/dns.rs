@@ -11,10 +11,10 @@ use super::zone::{Edit, Zone, is_name};
 use super::{cloudflare, resolver};
 use parking_lot::Mutex;
 use shoal_http::{Client, Proxies, Trust};
-use shoal_model::certificate::{ApiAccess, DnsProvider};
-use shoal_model::dns_record::{Record, RecordData};
-use shoal_model::error::printable;
-use shoal_rules::records::wildcards_above;
+use shoal_model::ingress::certificate::{ApiAccess, DnsProvider};
+use shoal_model::ingress::dns_record::{Record, RecordData};
+use shoal_model::primitives::error::printable;
+use shoal_rules::ingress::dns_records::wildcards_above;
 use shoal_store::State;
 use shoal_store::consensus::WallClock;
 use std::collections::BTreeMap;
@@ -90,9 +90,9 @@ impl Providers {
         }))
     }
 
-    /// A client of Hetzner's Cloud API for what visitors wait for, such as the move of a floating
-    /// address. Its requests never queue behind those for DNS, and only Hetzner's own status 429
-    /// holds them back, so the caller paces them.
+    /// A Hetzner Cloud API client for calls that users are waiting for, such as the move of a
+    /// floating IP. Its requests never queue behind those for DNS, and only Hetzner's own status
+    /// 429 holds them back, so the caller paces them.
     pub fn hetzner(&self, state: &State, access: &ApiAccess) -> Result<Hetzner, ProviderError> {
         Ok(Hetzner { api: self.api(&hetzner::DIALECT, state, access, Urgency::Urgent)? })
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 #[derive(Debug, thiserror::Error)]
 pub enum ProviderError {
     #[error(
-        "no provider of DNS is set up: give one to `shoal cert config`, with `--dns-cloudflare`, \
+        "no DNS provider is set up: give one to `shoal cert config`, with `--dns-cloudflare`, \
          `--dns-hetzner` or `--dns-server`"
     )]
     NotSetUp,
@@ -26,7 +26,7 @@ pub enum ProviderError {
     #[error("{provider} is not available: {cause}")]
     Unavailable { provider: String, cause: String },
     /// The provider's limit of requests, or our own share of it, is used up.
-    #[error("the limit of requests to {provider} is reached")]
+    #[error("the rate limit of {provider} is reached")]
     Limited { provider: String, retry_after: Duration },
     /// The token or the key is wrong, or lacks a right.
     #[error("{provider} denies access: {reason}")]

@@ -6,7 +6,7 @@ use super::limit::Share;
 use super::zone::{Edit, Zone, canonical, format_value, parse_value};
 use http::Method;
 use serde_json::{Value, json};
-use shoal_model::dns_record::{Record, RecordData};
+use shoal_model::ingress::dns_record::{Record, RecordData};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -1,5 +1,5 @@
-//! Keeps the requests with one token within the provider's limit. A new leader begins with a full
-//! share, so the shares are well below the limits.
+//! Rate-limits the requests of one token, to stay within the provider's limit. A new leader starts
+//! with a full budget, so the budgets are well below the limits.
 
 use std::time::{Duration, SystemTime};
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ pub(super) struct Share {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
     Usual,
-    /// Visitors are waiting for it. Only the provider's own refusal holds it back.
+    /// Users are waiting for it. Only the provider's own refusal holds it back.
     Urgent,
 }
 

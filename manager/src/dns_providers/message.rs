@@ -1,7 +1,7 @@
 //! DNS messages: questions, their answers, and the parts of updates (RFC 1035, RFC 2136).
 
 use super::zone::{STRING_BYTES_MAX, canonical};
-use shoal_model::dns_record::{Record, RecordData};
+use shoal_model::ingress::dns_record::{Record, RecordData};
 use simple_dns::rdata::RData;
 use simple_dns::{Packet, ResourceRecord};
 use std::io;

@@ -19,7 +19,7 @@
 //! * A token goes only to the API's own URL. No redirect is followed, and no error holds a token.
 //!   An error does quote the provider, so its text belongs in the quote of a condition.
 //!
-//! The tests' stand-ins for both APIs are in `tests/it/entrance/provider_api.py`, and
+//! The tests' stand-ins for both APIs are in `tests/it/ingress/provider_api.py`, and
 //! `providers.sh` there starts them.
 
 mod access;

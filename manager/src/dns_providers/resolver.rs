@@ -4,7 +4,7 @@
 use super::error::ProviderError;
 use super::message::{Answer, NO_ERROR, NO_SUCH_NAME, TYPE_A, TYPE_AAAA, question};
 use futures_util::future::join;
-use shoal_model::dns_record::Record;
+use shoal_model::ingress::dns_record::Record;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -27,7 +27,7 @@ pub(super) async fn lookup(name: &str, kind: u16) -> Result<Vec<Record>, Provide
     })
 }
 
-/// The addresses to which `name` leads visitors. There are none if no resolver answers.
+/// The addresses to which `name` leads clients. There are none if no resolver answers.
 pub(crate) async fn addresses_in_dns(name: &str) -> BTreeSet<IpAddr> {
     let mut resolvers = read_resolvers("/etc/resolv.conf").await;
     if resolvers.contains(&SYSTEMD_STUB) {

@@ -11,8 +11,8 @@ use super::message::{
 use super::zone::{Edit, Zone};
 use ring::hmac;
 use shoal_model::Timestamp;
-use shoal_model::certificate::TsigAlgorithm;
-use shoal_model::dns_record::{Record, RecordData};
+use shoal_model::ingress::certificate::TsigAlgorithm;
+use shoal_model::ingress::dns_record::{Record, RecordData};
 use shoal_store::consensus::WallClock;
 use std::io;
 use std::sync::Arc;

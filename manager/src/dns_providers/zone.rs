@@ -1,7 +1,7 @@
 //! Zones, changes of their records, and the text form of values, which both APIs take from zone
 //! files.
 
-use shoal_model::dns_record::{Record, RecordData};
+use shoal_model::ingress::dns_record::{Record, RecordData};
 
 /// The longest string in a TXT record.
 pub(super) const STRING_BYTES_MAX: usize = 255;

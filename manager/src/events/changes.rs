@@ -3,19 +3,19 @@
 //! It also covers what Docker has no events for: tasks, stacks, conditions and the cluster's
 //! volumes. So the history still shows what happened on a node that has died.
 
-use shoal_model::condition::{Condition, Subject};
-use shoal_model::event::{
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::monitoring::condition::{Condition, Subject};
+use shoal_model::monitoring::event::{
     Event, EventType, NODE_ID_LABEL, SERVICE_ID_LABEL, SERVICE_NAME_LABEL, Scope,
 };
-use shoal_model::netstate::STACK_LABEL;
-use shoal_model::placement::Move;
-use shoal_model::rank::Shortage;
 use shoal_model::secret::SecretKind;
+use shoal_model::spec::placement::Move;
 use shoal_model::stack::{DeploymentState, Stack};
+use shoal_model::task::priority::Shortage;
 use shoal_model::task::{ExitCause, FILLED_DISK, TaskStatus};
 use shoal_model::volume::DataSource;
 use shoal_model::{Node, Service, ServiceMode, Task, TaskState, Timestamp, Volume};
-use shoal_rules::volumes::changes::operation_name;
+use shoal_rules::data::volumes::changes::operation_name;
 use shoal_store::{Change, ChangeKind, Entity};
 
 /// The attributes whose old and new values an update event reports, where the object has them.
@@ -228,7 +228,7 @@ fn of_dockers_object(change: &Change, time: Timestamp) -> Option<Event> {
                 || format!("its automation has stalled: see `shoal svc explain {}`", new.spec.name);
             let reason =
                 reason.map(|note| if note.is_problem { stalled() } else { note.text.clone() });
-            let reason = reason.or_else(|| move_note(old, new)).or_else(|| verdict_note(old, new));
+            let reason = reason.or_else(|| move_note(old, new)).or_else(|| outcome_note(old, new));
             event.attributes.extend(reason.clone().map(|text| ("reason".to_owned(), text)));
             let is_edited = old.spec != new.spec || old.spec_version != new.spec_version;
             (is_edited || reason.is_some(), service_facts(old), service_facts(new))
@@ -274,7 +274,7 @@ fn move_note(old: &Service, new: &Service) -> Option<String> {
 }
 
 /// Tells the numbers by which requests have just failed a release, or promoted a canary.
-fn verdict_note(old: &Service, new: &Service) -> Option<String> {
+fn outcome_note(old: &Service, new: &Service) -> Option<String> {
     let before = old.update_status.as_ref()?.score;
     let after = new.update_status.as_ref()?.score;
     after.filter(|_| after != before).map(|score| score.to_string())

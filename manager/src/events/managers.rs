@@ -3,7 +3,7 @@
 use super::changes::swarm_event;
 use super::sink::EventSink;
 use shoal_model::NodeId;
-use shoal_model::event::{Event, EventType};
+use shoal_model::monitoring::event::{Event, EventType};
 use shoal_store::Store;
 use shoal_store::consensus::{Consensus, Leadership, Member};
 use std::collections::BTreeMap;

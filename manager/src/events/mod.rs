@@ -17,7 +17,7 @@ use shoal_model::Timestamp;
 use shoal_store::{WatchItem, Watcher};
 use std::sync::Arc;
 
-/// After so many events the sink catches up, so that its queue keeps room for the events of the
+/// After so many events the sink catches up, so that its queue keeps space for the events of the
 /// engine.
 const BURST_EVENTS_MAX: usize = 512;
 

@@ -1,7 +1,7 @@
-//! The seam between a manager's events and the node that keeps and shows them.
+//! The interface between a manager's events and the node that stores and shows them.
 
 use async_trait::async_trait;
-use shoal_model::event::Event;
+use shoal_model::monitoring::event::Event;
 
 /// Takes the events of a manager.
 #[async_trait]

@@ -1,10 +1,10 @@
 //! The images that the nodes have announced.
 
-use shoal_model::digest::Digest;
-use shoal_model::images::{HeldImage, PLATFORMS_PER_IMAGE_MAX};
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{HeldImage, PLATFORMS_PER_IMAGE_MAX};
 use shoal_model::{NodeId, NodeRole};
-use shoal_rules::volumes::{rehearsal, standby_images};
+use shoal_rules::data::volumes::{restore_test, standby_images};
 use shoal_store::{State, role_now};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl Catalogue {
             |name: &Reference| name.path() == image.path() && name.registry() == image.registry();
         let all = self.lists.values().flat_map(|(_, list)| list);
         let related = all.filter(|held| held.names.iter().any(|(name, _)| is_related(name)));
-        image.registry() == shoal_model::stack_images::REGISTRY
+        image.registry() == shoal_model::image::stack_images::REGISTRY
             || related.map(|held| held.home_made).min() == Some(true)
     }
 
@@ -118,10 +118,11 @@ pub(super) fn architecture(state: &State, node: NodeId) -> &str {
     description.map_or("", |description| &description.architecture)
 }
 
-/// The images of the node's tasks that have not ended, of its rehearsals and of its standby copies.
+/// The images of the node's tasks that have not ended, of its restore tests and of its standby
+/// copies.
 pub(super) fn task_images(state: &State, node: NodeId) -> impl Iterator<Item = Reference> {
     let tasks = state.tasks_by_node(node).filter(|task| !task.status.state.is_terminal());
-    let tasks = tasks.map(|task| &**task).chain(rehearsal::tasks_on(state, node));
+    let tasks = tasks.map(|task| &**task).chain(restore_test::tasks_on(state, node));
     let images = tasks.flat_map(|task| task.spec.container.images());
     let copied = standby_images::copied_to(state, node).into_iter();
     let images = images.chain(copied.flat_map(|volume| &volume.status.images));

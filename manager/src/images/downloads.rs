@@ -3,13 +3,13 @@
 
 use super::catalogue::{Catalogue, architecture, is_manager, is_trusted, task_images};
 use shoal_model::NodeId;
-use shoal_model::digest::Digest;
-use shoal_model::images::{
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{
     DownloadPlan, DownloadState, ImagePeer, RegistryUse, STARVED_AFTER_MS, scatter,
 };
-use shoal_model::project_files::ANY_ARCHITECTURE;
-use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::storage::uploaded_mount::ANY_ARCHITECTURE;
 use shoal_store::State;
 use std::collections::BTreeMap;
 
@@ -83,7 +83,7 @@ impl Downloads {
     }
 
     /// A node goes to the registry if no origin is left for it. Origins that stall or lie are not
-    /// judged here: one starved node at a time goes there as well.
+    /// detected here: one starved node at a time goes there as well.
     pub(super) fn guide(
         &mut self,
         (state, catalogue): (&State, &Catalogue),
@@ -104,9 +104,9 @@ impl Downloads {
         let download = self.downloads.entry(key).or_default();
         download.expire(now_ms);
         let holders = catalogue.holders(&want.image);
-        // The digest of a manifest names the same blobs whoever asks, so its holders count whatever
-        // their architecture. The node itself refuses to run an image for another platform, and
-        // says why.
+        // The digest of a manifest names the same blobs whoever asks, so the nodes that have it
+        // count whatever their architecture. The node itself refuses to run an image for another
+        // platform, and says why.
         let holders = holders.filter(|(_, held)| {
             held.pin.digest == want.image || held.pin.platform.architecture == machine
         });

@@ -1,20 +1,22 @@
-//! Which releases and build caches the cluster has no use for, and which it can do without if room
-//! is short. Pure. See docs/reference/disk.md.
+//! Which releases and build caches the cluster no longer needs, and which it can delete if disk
+//! space is low. Pure. See docs/reference/disk.md.
 
 use super::catalogue::task_images;
 use shoal_model::access::allowance::Allowed;
-use shoal_model::digest::Digest;
-use shoal_model::history::Rollout;
-use shoal_model::project_files::repository_of;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::image::stack_images::{
+    self, ReleaseImage, StackHoldings, StackImage, StackLeftovers,
+};
+use shoal_model::service::history::Rollout;
 use shoal_model::stack::DeploymentState;
-use shoal_model::stack_images::{self, ReleaseImage, StackHoldings, StackImage, StackLeftovers};
+use shoal_model::storage::uploaded_mount::repository_of;
 use shoal_model::{NodeId, ServiceSpec, Timestamp};
 use shoal_rules::requests::stack::{earlier, last_good};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Judges what `node` holds.
+/// Classifies what `node` holds.
 pub(super) fn leftovers(state: &State, node: NodeId, held: StackHoldings) -> StackLeftovers {
     let of_tasks: Vec<_> = task_images(state, node).map(|name| name.to_string()).collect();
     let stacks = state.stacks().map(|stack| stack.name.as_str());
@@ -160,7 +162,7 @@ impl<'a> Uses<'a> {
     /// Whether the stack, the service or the person that has chosen the tag may still want it.
     fn has_owner(&self, tag: &Reference, service: &str) -> bool {
         if let Some(stack) = stack_images::stack_of(tag) {
-            // Project files are uploaded again whenever a deployment needs them.
+            // Bind mounts are uploaded again whenever a deployment needs them.
             return repository_of(&tag.repository()).is_none()
                 && self.stacks.contains(stack.as_str());
         }
@@ -174,7 +176,7 @@ impl<'a> Uses<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::stack_images::REGISTRY;
+    use shoal_model::image::stack_images::REGISTRY;
 
     /// The image `number` has the id and the time `number`, and the digest `100 + number`.
     fn image(number: u8, tag: &str) -> StackImage {
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn releases_go_oldest_first_and_those_of_the_history_only_for_room() {
+    fn releases_go_oldest_first_and_those_of_the_history_only_for_capacity() {
         let history = |at| Some(Claim::History(Timestamp(at)));
         let cases = [
             ("shop_web", "app:1", history(9)),

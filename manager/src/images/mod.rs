@@ -14,20 +14,20 @@ mod orders;
 #[cfg(test)]
 mod tests;
 
-use crate::claims::{Checked, Claim, Reporter};
 use crate::context::Context;
 use catalogue::Catalogue;
 use downloads::Downloads;
 use parking_lot::Mutex;
-use shoal_model::digest::Digest;
-use shoal_model::images::{
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::image::stack_images::{StackHoldings, StackLeftovers};
+use shoal_model::messages::images::{
     DownloadPlan, DownloadState, HeldImage, ImageDirectives, ImageRequest, NameClaims, Needs,
     SecondCopy,
 };
-use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::stack_images::{StackHoldings, StackLeftovers};
 use shoal_model::{NodeId, NodeState, ServiceId};
+use shoal_rules::cluster::claims::{Checked, Claim, Reporter};
 use shoal_store::State;
 use shoal_store::consensus::Leadership;
 use shoal_transport::{RpcStream, StreamError};
@@ -360,7 +360,7 @@ fn require(allowed: bool) -> Result<(), RpcError> {
     allowed.then_some(()).ok_or_else(refusal)
 }
 
-/// Refuses if the cluster has only one node. That node then pulls from the registry by itself.
+/// Refuses if the cluster has only one node. That node then pulls from the registry directly.
 fn require_sharing(state: &State) -> Result<(), RpcError> {
     if state.nodes().nth(1).is_some() {
         return Ok(());

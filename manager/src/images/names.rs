@@ -1,11 +1,11 @@
 //! Which image a name stands for, among those that the nodes have. Pure.
 
 use super::catalogue::{Catalogue, architecture, is_manager, is_trusted};
-use shoal_model::digest::Digest;
-use shoal_model::images::{
-    HeldImage, IndexPin, MANAGERS_ONLY_LABEL, NameClaims, Pin, Provenance, Rank,
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{
+    HeldImage, IndexPin, MANAGERS_ONLY_LABEL, NameClaims, Pin, Priority, Provenance,
 };
-use shoal_model::reference::Reference;
 use shoal_model::{NodeId, Timestamp};
 use shoal_store::State;
 use std::cmp::Reverse;
@@ -15,7 +15,7 @@ const CLAIMS_MAX: usize = 5;
 
 #[derive(Clone, Copy)]
 struct Claim<'a> {
-    rank: Rank,
+    rank: Priority,
     node: NodeId,
     held: &'a HeldImage,
     at: Timestamp,
@@ -67,10 +67,10 @@ pub(super) fn resolve(
             };
             let manages = is_manager(state, node.id);
             let rank = match (manages, held.names[place].1) {
-                (true, Provenance::Made) => Rank::MadeOnManager,
-                (true, Provenance::Pulled) => Rank::PulledOnManager,
-                (true, Provenance::Copied) => Rank::Copy,
-                (false, Provenance::Made) => Rank::MadeOnWorker,
+                (true, Provenance::Made) => Priority::MadeOnManager,
+                (true, Provenance::Pulled) => Priority::PulledOnManager,
+                (true, Provenance::Copied) => Priority::Copy,
+                (false, Provenance::Made) => Priority::MadeOnWorker,
                 (false, Provenance::Pulled | Provenance::Copied) => continue,
             };
             let at = held.named_at.get(place).copied().unwrap_or_default();
@@ -78,11 +78,12 @@ pub(super) fn resolve(
         }
     }
     found.retain(|it| {
-        it.rank != Rank::MadeOnWorker || if it.is_trusted { hears_builders } else { hears_workers }
+        it.rank != Priority::MadeOnWorker
+            || if it.is_trusted { hears_builders } else { hears_workers }
     });
     let rank = found.iter().map(|it| it.rank).min()?;
     found.retain(|it| {
-        it.rank == rank || (rank == Rank::MadeOnManager && it.rank == Rank::MadeOnWorker)
+        it.rank == rank || (rank == Priority::MadeOnManager && it.rank == Priority::MadeOnWorker)
     });
     let trusted: Vec<_> = found.iter().copied().filter(|it| it.is_trusted).collect();
     found.retain(|it| !trusted.iter().any(|other| other.replaces(it)));
@@ -133,7 +134,7 @@ fn describe(
     });
     let claims = vec![(state.node_name(node), pin)];
     Some(NameClaims {
-        rank: Rank::Copy,
+        rank: Priority::Copy,
         claims,
         newest: Timestamp::default(),
         essence: None,

@@ -1,7 +1,7 @@
-//! What a local clean-up on a node must leave alone. Pure.
+//! The images that a local prune on a node must keep. Pure.
 
-use shoal_model::images::{HeldImage, Needs};
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{HeldImage, Needs};
 use shoal_model::{NodeId, ServiceId};
 use shoal_store::State;
 use std::collections::BTreeSet;

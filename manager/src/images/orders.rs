@@ -1,14 +1,16 @@
-//! Which copies the cluster can do without, and which it lacks. Pure.
+//! Which copies of images the cluster can delete, and which it lacks. Pure.
 
 use super::catalogue::{Catalogue, architecture, is_manager, task_images};
 use super::downloads::Downloads;
 use super::{leftovers, names};
-use shoal_model::digest::Digest;
-use shoal_model::images::{CopyProgress, HeldImage, ImageDirectives, Need, Provenance, SecondCopy};
-use shoal_model::project_files::ANY_ARCHITECTURE;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{
+    CopyProgress, HeldImage, ImageDirectives, Need, Provenance, SecondCopy,
+};
+use shoal_model::storage::uploaded_mount::ANY_ARCHITECTURE;
 use shoal_model::{NodeId, NodeState, Service, Volume};
-use shoal_rules::volumes::standby_images;
+use shoal_rules::data::volumes::standby_images;
 use shoal_store::State;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -112,8 +114,8 @@ fn bare_spares(state: &State, catalogue: &Catalogue, node: NodeId) -> BTreeSet<R
     spares
 }
 
-/// Whether `name` stands for an image that was made on the volume's holder, and `node` is its spare
-/// keeper or a standby and still lacks it.
+/// Whether `name` stands for an image that was built on the volume's primary node, and `node` keeps
+/// its spare copy or is a standby, and still lacks it.
 fn is_to_keep(
     state: &State,
     catalogue: &Catalogue,

@@ -3,15 +3,15 @@
 use super::catalogue::Catalogue;
 use super::downloads::Downloads;
 use super::{names, orders};
-use shoal_model::command::{Command, Object, Outcome, StoreAction};
-use shoal_model::digest::Digest;
-use shoal_model::history::{Rollout, SpecVersion};
-use shoal_model::images::{
-    BUILDER_LABEL, DownloadState, HeldImage, IndexPin, MANAGERS_ONLY_LABEL, Need, Pin, Provenance,
-    Rank, RegistryUse,
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{
+    BUILDER_LABEL, DownloadState, HeldImage, IndexPin, MANAGERS_ONLY_LABEL, Need, Pin, Priority,
+    Provenance, RegistryUse,
 };
-use shoal_model::reference::Reference;
+use shoal_model::service::history::{Rollout, SpecVersion};
 use shoal_model::spec::Platform;
+use shoal_model::store::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::{
     ClusterSpec, NodeDescription, NodeId, NodeRole, Service, ServiceId, ServiceSpec, Task, TaskId,
     Timestamp, testing,
@@ -116,29 +116,29 @@ fn catalogue(holdings: &str) -> Catalogue {
 
 #[test]
 fn name_goes_to_the_most_trusted_claim() {
-    let check = |label, holdings, expected: Option<(Rank, &str)>| {
+    let check = |label, holdings, expected: Option<(Priority, &str)>| {
         let found = names::resolve(&cluster(label), &catalogue(holdings), node(1), &web());
         let found = found.map(|it| (it.rank, it.claims.into_iter().map(|it| it.0).collect()));
         assert_eq!(found, expected.map(|(rank, nodes)| (rank, nodes.to_owned())), "{holdings}");
     };
     check("", "", None);
-    check("", "3aM 4aM", Some((Rank::MadeOnWorker, "3")));
-    check("", "3aM 4bM", Some((Rank::MadeOnWorker, "34")));
-    check("", "3aM 2bM", Some((Rank::MadeOnManager, "2")));
-    check("", "3aM 1bC 4bC", Some((Rank::MadeOnWorker, "3")));
-    check("", "1bC 4aC", Some((Rank::Copy, "1")));
-    check("", "3aM 1bP", Some((Rank::PulledOnManager, "1")));
+    check("", "3aM 4aM", Some((Priority::MadeOnWorker, "3")));
+    check("", "3aM 4bM", Some((Priority::MadeOnWorker, "34")));
+    check("", "3aM 2bM", Some((Priority::MadeOnManager, "2")));
+    check("", "3aM 1bC 4bC", Some((Priority::MadeOnWorker, "3")));
+    check("", "1bC 4aC", Some((Priority::Copy, "1")));
+    check("", "3aM 1bP", Some((Priority::PulledOnManager, "1")));
     check("", "3aM 4bp", None);
     check(MANAGERS_ONLY_LABEL, "3aM", None);
-    check("", "1aM1 2bM2", Some((Rank::MadeOnManager, "2")));
-    check("", "1aM3 2bM2 3cM1", Some((Rank::MadeOnManager, "1")));
-    check(BUILDER_LABEL, "1aM1 3bM3 4cM2", Some((Rank::MadeOnManager, "3")));
-    check(BUILDER_LABEL, "3bM1 4cM2", Some((Rank::MadeOnWorker, "4")));
+    check("", "1aM1 2bM2", Some((Priority::MadeOnManager, "2")));
+    check("", "1aM3 2bM2 3cM1", Some((Priority::MadeOnManager, "1")));
+    check(BUILDER_LABEL, "1aM1 3bM3 4cM2", Some((Priority::MadeOnManager, "3")));
+    check(BUILDER_LABEL, "3bM1 4cM2", Some((Priority::MadeOnWorker, "4")));
     // Any other worker's newer image is neither hidden nor believed.
-    check("", "1aM1 3bM2", Some((Rank::MadeOnManager, "13")));
-    check("", "1aM1 3AM2", Some((Rank::MadeOnManager, "1")));
-    check("", "1aM1 3bM2 4cp", Some((Rank::MadeOnManager, "1")));
-    check(MANAGERS_ONLY_LABEL, "1aM1 3bM2", Some((Rank::MadeOnManager, "1")));
+    check("", "1aM1 3bM2", Some((Priority::MadeOnManager, "13")));
+    check("", "1aM1 3AM2", Some((Priority::MadeOnManager, "1")));
+    check("", "1aM1 3bM2 4cp", Some((Priority::MadeOnManager, "1")));
+    check(MANAGERS_ONLY_LABEL, "1aM1 3bM2", Some((Priority::MadeOnManager, "1")));
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn the_callers_platform_comes_first_but_never_before_trust() {
     for (holdings, nodes) in [("1xM2 2aM1", "21"), ("1xM1 3aM2", "13"), ("1xM", "1")] {
         let found = names::resolve(&cluster(""), &catalogue(holdings), node(5), &web()).unwrap();
         let names: String = found.claims.into_iter().map(|it| it.0).collect();
-        assert_eq!((found.rank, names.as_str()), (Rank::MadeOnManager, nodes), "{holdings}");
+        assert_eq!((found.rank, names.as_str()), (Priority::MadeOnManager, nodes), "{holdings}");
     }
 }
 
@@ -299,7 +299,7 @@ fn a_node_hears_which_of_its_images_services_need_and_of_no_others() {
 
 #[test]
 fn a_second_copy_is_awaited_only_for_a_home_made_image_that_can_get_one() {
-    use shoal_model::images::{CopyProgress, SecondCopy};
+    use shoal_model::messages::images::{CopyProgress, SecondCopy};
     let state = cluster("");
     let check = |catalogue: &Catalogue| {
         let service = state.services().next().unwrap();

@@ -7,8 +7,8 @@
 
 use crate::runner::Reconciler;
 use ipnet::Ipv4Net;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::network::{Endpoint, INGRESS_NETWORK, NetworkSpec};
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{AddressLease, Cluster, Meta, Network, NetworkId, Node, NodeId, Task, Version};
 use shoal_rules::allocator::{AllocationError, mesh, subnets};
 use shoal_rules::{IdSource, Moment, Pass};

@@ -1,15 +1,16 @@
-//! Keeps the conditions in the store in line with what the rules of [`crate::conditions`] find.
+//! Keeps the conditions in the store in line with what the rules of [`shoal_rules::conditions`]
+//! find.
 //!
 //! A finding is written only once it has lasted for its grace period. A new leader begins that wait
 //! again. It keeps each stored condition whose symptom it also finds, so the start time of that
 //! condition survives.
 
-use crate::conditions::{Finding, Inputs, Memory, derive, subjects};
-use crate::judgements::{Judgements, Subscription};
+use crate::analysis_results::{AnalysisResults, Subscription};
 use crate::runner::Reconciler;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
-use shoal_model::condition::{Condition, ConditionKind, Subject};
-use shoal_rules::judge::Alarms;
+use shoal_model::monitoring::condition::{Condition, ConditionKind, Subject};
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
+use shoal_rules::conditions::{Finding, Inputs, Memory, derive, subjects};
+use shoal_rules::release_analysis::Alarms;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,11 +25,11 @@ const MEMORY_PERIOD: Duration = Duration::from_secs(1);
 const FINDING_PERIOD: Duration = Duration::from_secs(5);
 /// The least time between two writes that change only the words of a condition.
 const REWORDING_PERIOD: Duration = Duration::from_secs(10);
-/// A broken path counts as mended after this long. Nodes must first report to a new leader, or in a
-/// new feed.
+/// A broken path counts as recovered after this long. Nodes must first report to a new leader, or
+/// in a new feed.
 const PATH_LINGER: Duration = Duration::from_secs(5);
-/// A problem that the checks of ingress nodes have found counts as mended once it has been gone for
-/// this long. A new leader must first ask those nodes, a new task must be checked, and a daemon
+/// A problem that the checks of ingress nodes have found counts as resolved once it has been gone
+/// for this long. A new leader must first ask those nodes, a new task must be checked, and a daemon
 /// that has restarted must try its published ports again.
 const CHECK_LINGER: Duration = Duration::from_secs(10);
 
@@ -57,8 +58,8 @@ impl ConditionLoop {
     }
 
     /// Also stores the alarms about failing requests.
-    pub(crate) fn following(self, judgements: &Judgements) -> Self {
-        Self { failing: Subscription::to(&judgements.alarms), ..self }
+    pub(crate) fn following(self, analysis_results: &AnalysisResults) -> Self {
+        Self { failing: Subscription::to(&analysis_results.alarms), ..self }
     }
 
     fn look(&mut self, inputs: &Inputs<'_>, subject: Subject, now: Moment, pass: &mut Pass) {
@@ -187,7 +188,7 @@ impl Reconciler for ConditionLoop {
             let nodes =
                 [&change.before, &change.after].into_iter().flatten().filter_map(Entity::as_node);
             let stamps =
-                nodes.clone().flat_map(|node| &node.data.strays).filter_map(|found| found.stamp);
+                nodes.clone().flat_map(|node| &node.data.strays).filter_map(|found| found.marker);
             self.dirty.extend(stamps.map(|(id, _)| Subject::Volume(id)));
             let ports = nodes.flat_map(|node| node.taken_ports());
             let publishers =

@@ -6,24 +6,25 @@
 
 use crate::netfeed::NetFeeds;
 use crate::runner::Reconciler;
-use shoal_model::command::{
-    ACTIONS_PER_COMMAND_MAX, Command, Object, ObjectKey, Outcome, StoreAction,
-};
 use shoal_model::control::Phase;
-use shoal_model::netstate::STACK_LABEL;
-use shoal_model::object::StoreObject as _;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::stack::{
     CanaryStage, Content, Deployment, DeploymentState, Fate, Member, Role, SecretData, Stack,
     StackPart, Stage, StayReason,
 };
+use shoal_model::store::command::{
+    ACTIONS_PER_COMMAND_MAX, Command, Object, ObjectKey, Outcome, StoreAction,
+};
+use shoal_model::store::object::StoreObject as _;
 use shoal_model::{Author, Labels, Meta, ServiceSpec, Timestamp, codec};
 use shoal_rules::access::Later;
+use shoal_rules::access::backup_keys;
 use shoal_rules::deployment::order::{Order, is_deferred, is_restart_due, live, note_restarts};
 use shoal_rules::deployment::reversal::{self, has_rolled_itself_back};
 use shoal_rules::deployment::steps::{Steps, is_in_the_way, may_take};
 use shoal_rules::deployment::{canary, new_volumes, taken_ports};
 use shoal_rules::requests::stack::EXPIRY;
-use shoal_rules::{Failure, IdSource, Moment, Pass, backup_keys, service};
+use shoal_rules::{Failure, IdSource, Moment, Pass, service};
 use shoal_store::bounds::COMMAND_BYTES_MAX;
 use shoal_store::consensus::ProposeError;
 use shoal_store::{Change, Entity, State};
@@ -31,16 +32,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An entry that has reached these limits gets no further step. Its remaining room is for the
+/// An entry that has reached these limits gets no further step. Its remaining space is for the
 /// stack's record.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const BATCH_ACTIONS_MAX: usize = 500;
 
-/// Room in an entry for its framing.
+/// Space in an entry for its framing.
 const FRAMING_BYTES: usize = 16 << 10;
 
-/// The most bytes of a reason in a stack's record, which holds one for each of up to 1,000
-/// services.
+/// The maximum number of bytes of a reason in a stack's record, which holds one for each of up to
+/// 1,000 services.
 const REASON_BYTES_MAX: usize = 1 << 10;
 
 /// How often a service is checked while the deployment waits for it to stay stable.
@@ -617,9 +618,9 @@ fn cleanup(state: &State, now: Moment) -> Vec<StoreAction> {
     });
     let actions = stacks.chain(parts);
     let fitting = actions.take(BATCH_ACTIONS_MAX).take_while(|action| {
-        let has_room = bytes < BATCH_BYTES_MAX;
+        let has_space = bytes < BATCH_BYTES_MAX;
         bytes += encoded_len(action);
-        has_room
+        has_space
     });
     fitting.collect()
 }

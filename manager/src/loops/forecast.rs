@@ -7,7 +7,7 @@ use super::orchestrator::Orchestrator;
 use super::reaper::Reaper;
 use super::scheduler::SchedulerLoop;
 use crate::runner::Reconciler as _;
-use shoal_model::command::{Command, Outcome, Rejection, StoreAction};
+use shoal_model::store::command::{Command, Outcome, Rejection, StoreAction};
 use shoal_model::{
     NodeId, NodeState, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp, Volume,
 };

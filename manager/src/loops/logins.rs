@@ -2,7 +2,7 @@
 //! [`clean_up`].
 
 use crate::runner::Reconciler;
-use shoal_rules::identities::lifecycle::clean_up;
+use shoal_rules::access::identities::lifecycle::clean_up;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, State};
 

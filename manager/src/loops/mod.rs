@@ -14,8 +14,8 @@
 //! * [`deployer`] gives the objects of a stack their new specs, in the order of `depends_on`.
 //! * `volumes` takes the steps of operations on volumes, and sees to their copies, backups and
 //!   failover.
-//! * `judge` surveys the proxies. It alone writes no entry: two other loops read its `Judgements`
-//!   from memory.
+//! * `analysis` polls the proxies for release analysis. It alone writes no entry: two
+//!   other loops read its results from memory.
 //! * `conditions` stores what is wrong.
 //! * `slowdown` slows the heartbeats of a large cluster down.
 //! * `one_offs` clears away the tasks of `svc run` that have ended or were never started.
@@ -27,10 +27,11 @@
 //! here too. `forecast` runs loops on a copy of the store, to show a user what a change would do.
 
 pub mod allocator;
+mod analysis;
+mod capacity;
 mod conditions;
 pub mod deployer;
 pub(crate) mod forecast;
-mod judge;
 mod logins;
 mod one_offs;
 pub mod orchestrator;
@@ -38,7 +39,6 @@ mod previews;
 mod reachability;
 pub mod reaper;
 pub(crate) mod rebalancer;
-mod room;
 pub mod scheduler;
 mod silence;
 mod slowdown;
@@ -51,21 +51,22 @@ mod volume_waits;
 mod volumes;
 
 use crate::alerts::ClusterAlerts;
-use crate::conditions::Memory;
 use crate::context::Context;
-use crate::entrance::certificates::CertificateController;
-use crate::entrance::records::RecordController;
+use crate::ingress::certificates::CertificateController;
+use crate::ingress::records::RecordController;
 use crate::runner;
 use futures_util::FutureExt as _;
+use shoal_rules::conditions::Memory;
 use tokio::task::JoinSet;
 
 /// Runs all loops until they are cancelled or this manager stops. The caller makes sure that this
 /// manager leads.
 pub async fn run_all(context: Context) {
     let mut loops = JoinSet::new();
-    let judge = judge::JudgeLoop::new(context.netfeeds.clone(), context.judgements.clone());
-    loops.spawn(runner::run(context.clone(), judge).boxed());
-    let orchestrator = orchestrator::Orchestrator::following(&context.judgements);
+    let analysis =
+        analysis::AnalysisLoop::new(context.netfeeds.clone(), context.analysis_results.clone());
+    loops.spawn(runner::run(context.clone(), analysis).boxed());
+    let orchestrator = orchestrator::Orchestrator::following(&context.analysis_results);
     loops.spawn(runner::run(context.clone(), orchestrator).boxed());
     loops.spawn(runner::run(context.clone(), scheduler::SchedulerLoop::default()).boxed());
     loops.spawn(runner::run(context.clone(), reaper::Reaper::default()).boxed());
@@ -98,7 +99,7 @@ pub async fn run_all(context: Context) {
         ingress: ingress.borrow().clone(),
         lookups: lookups.borrow().clone(),
     };
-    let conditions = conditions::ConditionLoop::new(memory).following(&context.judgements);
+    let conditions = conditions::ConditionLoop::new(memory).following(&context.analysis_results);
     loops.spawn(runner::run(context.clone(), conditions).boxed());
     while let Some(ended) = loops.join_next().await {
         // A loop that panicked must not leave a leader that looks alive and does half of its work.

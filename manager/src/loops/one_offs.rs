@@ -2,7 +2,7 @@
 
 use super::silence::Silence;
 use crate::runner::Reconciler;
-use shoal_rules::one_off::clean_up;
+use shoal_rules::service::one_off::clean_up;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State};
 

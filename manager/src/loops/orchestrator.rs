@@ -6,11 +6,11 @@
 
 use super::silence::Silence;
 use super::stragglers::Stragglers;
-use crate::judgements::{Judgements, Subscription};
+use crate::analysis_results::{AnalysisResults, Subscription};
 use crate::runner::{FULL_PASS_PERIOD, Reconciler};
 use shoal_model::{Node, ServiceId, TaskState};
-use shoal_rules::judge::{ReleaseVerdict, ReleaseVerdicts};
 use shoal_rules::orchestrator::{LeaderMemory, plan_service, stopped_task};
+use shoal_rules::release_analysis::{AnalysisResult, ReleaseResults};
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,13 +31,14 @@ pub struct Orchestrator {
     /// When the loop began or last stalled, by its own clock.
     stalled_at: Duration,
     ignores_deadlines: bool,
-    verdicts: Subscription<ReleaseVerdicts>,
+    outcomes: Subscription<ReleaseResults>,
 }
 
 impl Orchestrator {
-    /// An orchestrator that follows the verdicts on requests. The default one judges no release.
-    pub(crate) fn following(judgements: &Judgements) -> Self {
-        Self { verdicts: Subscription::to(&judgements.verdicts), ..Self::default() }
+    /// An orchestrator that follows the results of release analysis. The default one analyses no
+    /// release.
+    pub(crate) fn following(analysis_results: &AnalysisResults) -> Self {
+        Self { outcomes: Subscription::to(&analysis_results.outcomes), ..Self::default() }
     }
 
     /// For a forecast, which is to show where an update gets stuck, and not what its deadline does
@@ -84,7 +85,7 @@ impl Orchestrator {
 
 impl Reconciler for Orchestrator {
     const NAME: &'static str = "orchestrator";
-    const LOOKS_FOR_ROOM: bool = true;
+    const LOOKS_FOR_CAPACITY: bool = true;
 
     fn is_about_to_start(&self, state: &State) -> bool {
         let services = self.dirty.iter().filter_map(|id| state.service(*id));
@@ -95,7 +96,7 @@ impl Reconciler for Orchestrator {
     }
 
     fn wakeup(&mut self) -> impl Future<Output = ()> + Send {
-        self.verdicts.changed()
+        self.outcomes.changed()
     }
 
     fn reset(&mut self, state: &State) {
@@ -144,7 +145,7 @@ impl Reconciler for Orchestrator {
         let steady_for = (!self.ignores_deadlines).then(|| self.watch_stalls(now.elapsed));
         let mut dirty = std::mem::take(&mut self.dirty);
         dirty.extend(self.stragglers.refresh(state));
-        if let Some((before, after)) = self.verdicts.refresh().zip(self.verdicts.seen()) {
+        if let Some((before, after)) = self.outcomes.refresh().zip(self.outcomes.seen()) {
             dirty.extend(after.keys().filter(|id| before.get(id) != after.get(id)));
         }
         let due = |at: &Duration| *at <= now.elapsed;
@@ -160,15 +161,15 @@ impl Reconciler for Orchestrator {
             let Some(service) = state.service(id) else {
                 continue;
             };
-            let verdict =
-                self.verdicts.seen().map(|all| ReleaseVerdict::on(state, service, now.wall, all));
-            let verdict = verdict.unwrap_or(ReleaseVerdict::NoObjection);
+            let outcome =
+                self.outcomes.seen().map(|all| AnalysisResult::on(state, service, now.wall, all));
+            let outcome = outcome.unwrap_or(AnalysisResult::NoObjection);
             let none = BTreeSet::new();
             let stragglers = self.stragglers.of(service).unwrap_or(&none);
             let memory = LeaderMemory {
                 steady_for,
                 down_for: &down_for,
-                verdict,
+                outcome,
                 stragglers,
                 stopping: &stopping,
             };

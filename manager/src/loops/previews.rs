@@ -1,10 +1,12 @@
 //! The loop that removes previews when they expire, and takes apart the stacks that are being
-//! removed. The decisions are in [`shoal_rules::stack_removal`].
+//! removed. The decisions are in [`shoal_rules::deployment::removal`].
 
 use crate::runner::Reconciler;
 use shoal_model::Timestamp;
 use shoal_model::stack::{Expiry, Stack};
-use shoal_rules::{IdSource, Moment, Pass, preview, stack_removal};
+use shoal_rules::deployment::removal;
+use shoal_rules::validate::preview;
+use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State};
 use std::time::Duration;
 
@@ -67,7 +69,7 @@ impl Reconciler for PreviewLoop {
         for stack in state.stacks() {
             if stack.is_removing || stack.expiry.is_some_and(|expiry| expiry.is_removing) {
                 self.is_removing = true;
-                pass.actions.extend(stack_removal::next_steps(state, stack));
+                pass.actions.extend(removal::next_steps(state, stack));
                 continue;
             }
             let Some(expiry) = stack.expiry else { continue };

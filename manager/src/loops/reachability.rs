@@ -3,9 +3,10 @@
 
 use crate::netfeed::NetFeeds;
 use crate::runner::Reconciler;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::{Node, NodeId, level};
-use shoal_rules::reachability::unreachable;
+use shoal_model::cluster::level;
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::{Node, NodeId};
+use shoal_rules::cluster::reachability::unreachable;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, State};
 use std::collections::BTreeMap;

@@ -2,19 +2,19 @@
 //! whose last task is gone.
 //!
 //! A record is deleted only when nothing of it can still run: its node has reported the end, or has
-//! left the cluster, or has been silent for [`ORPHAN_AFTER`]. The fenced tasks of a removed node
-//! may run until its fence has expired, and this loop records when that has happened.
+//! left the cluster, or has been unreachable for [`ORPHAN_AFTER`]. The fenced tasks of a removed
+//! node may run until its fence has expired, and this loop records when that has happened.
 
 use super::silence::Silence;
 use crate::runner::Reconciler;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
-use shoal_model::proof::Proof;
 use shoal_model::spec::OnPartition;
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
+use shoal_model::task::proof::Proof;
 use shoal_model::volume::VolumePolicy;
 use shoal_model::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Volume};
+use shoal_rules::data::volumes::anonymous;
 use shoal_rules::orchestrator::{ATTEMPTS_PER_SLOT, ended_badly, remove as ask_to_remove};
 use shoal_rules::task::{is_on_down_node, orphaned_status};
-use shoal_rules::volumes::anonymous;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State, holds_node};
 use std::collections::{BTreeMap, BTreeSet};

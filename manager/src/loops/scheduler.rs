@@ -1,22 +1,24 @@
 //! Gives pending tasks their nodes, or the reasons why they have none.
 
+use super::capacity::{against_move, notes, return_to_old_nodes};
 use super::rebalancer::Rebalancer;
-use super::room::{against_move, notes, return_to_old_nodes};
 use super::silence::Silence;
 use super::ties::Ties;
 use super::volume_waits::{self, RemovedWriters};
 use crate::runner::Reconciler;
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::network::Endpoint;
-use shoal_model::placement::{AffinityKind, Together};
+use shoal_model::spec::placement::{AffinityKind, Together};
 use shoal_model::stack::Dialect;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::{NodeId, Service, Task, TaskId, TaskState, TaskStatus, Timestamp, VolumeId};
 use shoal_rules::allocator::{Addresses, AllocationError};
-use shoal_rules::host_paths::survey;
+use shoal_rules::data::colocation::tie_of;
+use shoal_rules::data::host_paths::scan;
+use shoal_rules::data::preferred_node;
+use shoal_rules::task::capacity;
 use shoal_rules::task::{is_on_down_node, placement_admits};
-use shoal_rules::together::tie_of;
-use shoal_rules::{IdSource, Moment, Pass, home, room};
+use shoal_rules::{IdSource, Moment, Pass};
 use shoal_scheduler::{Cluster, Plan, TaskRequest, fits, schedule};
 use shoal_store::{
     Change, Entity, State, check_affinities, check_paths, holds_node, inherits_addresses,
@@ -73,7 +75,7 @@ fn untied_request(state: &State, task: &Task) -> TaskRequest {
         request.is_followed = last.is_some_and(|node| is_followed(state, service, task, node));
         let own_move = state.move_on_trial(service).filter(|it| it.new == task.id);
         request.node_id = request.node_id.or(own_move.map(|it| it.to));
-        request.node_id = request.node_id.or_else(|| home::cramped(state, task));
+        request.node_id = request.node_id.or_else(|| preferred_node::cramped(state, task));
     }
     request
 }
@@ -185,7 +187,7 @@ fn due_tasks<'a>(
             Some(left) => pass.wake_after(left),
             None if is_needless_standby(state, task) || awaits_last_writer(state, task) => {}
             None => match volume_waits::before_placement(state, removed, task)
-                .or_else(|| survey::unrecorded(state, task).filter(|_| !is_forecast))
+                .or_else(|| scan::unrecorded(state, task).filter(|_| !is_forecast))
             {
                 Some(refusal) => held_back.push((task.id, vec![refusal])),
                 None => waiting.push(&**task),
@@ -222,16 +224,16 @@ fn awaits_last_writer(state: &State, task: &Task) -> bool {
         && state.tasks_beside(task).any(|old| may_write(old) && !is_on_down_node(state, old))
 }
 
-/// Places the successors of stopped tasks first, so that no other task takes the room that was
+/// Places the successors of stopped tasks first, so that no other task takes the capacity that was
 /// freed for them.
 fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timestamp) -> Plan {
     let mut successors = Vec::new();
     let mut beside = Vec::new();
     let mut others = Vec::new();
     let mut stranded = Vec::new();
-    cluster.memory = room::budget(state);
+    cluster.memory = capacity::budget(state);
     let mut ties = Ties::new(state, now);
-    ties.keep_room(cluster);
+    ties.keep_capacity(cluster);
     for task in waiting {
         let mut request = untied_request(state, task);
         request.tie = ties.of(cluster, task, &request);
@@ -244,7 +246,7 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
             others.push(request);
         }
     }
-    ties.free_room(cluster);
+    ties.free_capacity(cluster);
     let mut plan = Plan::default();
     let mut place = |cluster: &mut Cluster, requests: &[TaskRequest]| {
         let part = place(state, cluster, requests, now);
@@ -256,30 +258,30 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
     place(cluster, &successors);
     let best_nodes = best_nodes(state, cluster, &beside, now);
     for ((request, task), best) in beside.into_iter().zip(best_nodes) {
-        // An old task that stops first frees its room, for its own successor only.
+        // An old task that stops first frees its capacity, for its own successor only.
         let old = predecessor(state, task).filter(|old| !is_on_down_node(state, old));
         if let Some(old) = old {
             count_as_leaving(cluster, old);
             if let Some(node_id) = old.node_id {
-                cluster.memory.credit(node_id, room::need(state, old.service_id));
+                cluster.memory.credit(node_id, capacity::need(state, old.service_id));
             }
         }
-        let has_room = |id: &NodeId| {
+        let has_space = |id: &NodeId| {
             fits(cluster, *id, &request).is_ok() && cluster.memory.lack(task.service_id, *id) == 0
         };
-        let node_id = request.node_id.or(best.filter(has_room));
+        let node_id = request.node_id.or(best.filter(has_space));
         place(cluster, &[TaskRequest { node_id, ..request }]);
         old.into_iter().for_each(|old| cluster.upsert_task(old));
     }
     if ties.has_groups() {
-        // Tasks of groups and replacements are placed first. The room for a group's later members
-        // is thus withheld only from new tasks, and never holds up a replacement.
+        // Tasks of groups and replacements are placed first. The capacity for a group's later
+        // members is thus withheld only from new tasks, and never holds up a replacement.
         let first = others.extract_if(.., |it| it.tie.is_some() || it.last_node.is_some());
         place(cluster, &Vec::from_iter(first));
-        ties.keep_room(cluster);
+        ties.keep_capacity(cluster);
     }
     place(cluster, &others);
-    ties.free_room(cluster);
+    ties.free_capacity(cluster);
     stranded.into_iter().for_each(|old| cluster.upsert_task(old));
     plan
 }
@@ -336,10 +338,10 @@ fn at_home(state: &State, cluster: &Cluster, requests: &[TaskRequest]) -> Vec<Ta
     let free = requests.iter().filter(|request| request.node_id.is_none());
     let pinned = free.filter_map(|request| {
         let task = state.task(request.task_id)?;
-        let home = home::of(state, task).filter(|id| {
+        let home = preferred_node::of(state, task).filter(|id| {
             (cluster.memory.lack(task.service_id, *id) == 0
                 && !cluster.is_unreachable(request, *id))
-                || home::has_data(state, task, *id)
+                || preferred_node::has_data(state, task, *id)
         })?;
         Some(TaskRequest { node_id: Some(home), ..request.clone() })
     });
@@ -493,7 +495,7 @@ fn group_matters(change: &Change, state: &State) -> bool {
 
 impl Reconciler for SchedulerLoop {
     const NAME: &'static str = "scheduler";
-    const LOOKS_FOR_ROOM: bool = true;
+    const LOOKS_FOR_CAPACITY: bool = true;
 
     fn is_about_to_start(&self, state: &State) -> bool {
         self.relevant && state.tasks_unassigned().next().is_some()
@@ -541,8 +543,8 @@ impl Reconciler for SchedulerLoop {
             }
             (Some(Entity::Service(service)), None) => {
                 self.cluster.forget_service(service.id);
-                // The removed service's virtual addresses are free again, and a waiting task may
-                // need them.
+                // The removed service's virtual IPs are free again, and a waiting task may need
+                // them.
                 self.relevant |= !service.vips.is_empty();
             }
             (_, Some(Entity::HostPath(_))) => self.relevant = true,
@@ -556,7 +558,7 @@ impl Reconciler for SchedulerLoop {
     }
 
     fn plan(&mut self, state: &State, now: Moment, ids: &dyn IdSource) -> Pass {
-        // This also forgets the holders of placements that the last pass has taken back.
+        // This also forgets the path owners of placements that the last pass has taken back.
         self.cluster.set_paths(state.host_paths().cloned().collect());
         // A wake-up without a change comes from the timer of a task whose delay has passed.
         let is_fence_over = self.recheck_at.take_if(|at| *at <= now.elapsed).is_some();

@@ -1,13 +1,13 @@
 //! Slows heartbeats down as the cluster grows, so that the leader gets about a thousand a second at
 //! most.
 //!
-//! The factor is stored, because a new leader must judge nodes by the times that the old leader has
-//! sent them.
+//! The factor is stored, because a new leader must apply the timeouts that the old leader has sent
+//! them.
 
 use crate::runner::Reconciler;
 use shoal_model::Cluster;
 use shoal_model::cluster::SLOWDOWN_MAX;
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, State};
 use std::time::Duration;
@@ -48,7 +48,7 @@ impl Reconciler for SlowdownLoop {
                 return pass;
             }
             // A node learns the new period with its next heartbeat. Until then it keeps its old
-            // period, which is within the new down limit if the factor is halved once, but not if
+            // period, which is within the new node timeout if the factor is halved once, but not if
             // it is halved twice.
             let due = self.changed_at + cluster.heartbeats().down_limit * 2;
             if now.elapsed < due {
@@ -68,7 +68,7 @@ impl Reconciler for SlowdownLoop {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::command::{Command, ObjectKey};
+    use shoal_model::store::command::{Command, ObjectKey};
     use shoal_model::{Node, NodeId, Timestamp, testing};
 
     struct NoIds;

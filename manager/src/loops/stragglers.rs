@@ -1,10 +1,10 @@
 //! The tasks that have to follow their group to another node, or a replica that has written to
-//! their project files. The orchestrator replaces them.
+//! their uploaded bind mounts. The orchestrator replaces them.
 
-use shoal_model::placement::Together;
+use shoal_model::spec::placement::Together;
 use shoal_model::{Service, ServiceId, Task, TaskId, TaskState};
-use shoal_rules::project_copies::placement;
-use shoal_rules::together::Groups;
+use shoal_rules::data::colocation::Groups;
+use shoal_rules::data::uploaded_mounts::placement;
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,7 @@ impl Stragglers {
             let members = state.services_of_stack(&stack).into_iter();
             let replicas = members.flat_map(|service| placement::stragglers(state, service));
             let found = shared.flat_map(|group| group.stragglers(state)).chain(replicas);
-            // A successor may have taken the room that the search asks for.
+            // A successor may have taken the capacity that the search asks for.
             let is_wanted = |task: &Task| task.desired <= TaskState::Running;
             let leaving = known.iter().filter_map(|id| state.task(*id)).map(|task| &**task);
             let leaving =

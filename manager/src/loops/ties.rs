@@ -1,13 +1,15 @@
-//! The part of the scheduler's pass that keeps each [group](shoal_rules::together) on one node.
+//! The part of the scheduler's pass that keeps each [group](shoal_rules::data::colocation) on one
+//! node.
 //!
 //! A *placeholder* is a request that reserves what several members need. The scheduler places it
-//! like a task, which chooses a group's node, or keeps room there for members that `depends_on`
+//! like a task, which chooses a group's node, or keeps capacity there for members that `depends_on`
 //! releases later. It is only in the scheduler's view, and only during one pass.
 
 use shoal_model::{NodeId, ServiceId, Task, TaskId, TaskSpec, Timestamp};
-use shoal_rules::project_copies::placement;
-use shoal_rules::together::{Group, Groups, Needs};
-use shoal_rules::{home, room};
+use shoal_rules::data::colocation::{Group, Groups, Needs};
+use shoal_rules::data::preferred_node;
+use shoal_rules::data::uploaded_mounts::placement;
+use shoal_rules::task::capacity;
 use shoal_scheduler::{Cluster, TaskRequest, Tie, schedule};
 use shoal_store::State;
 use std::collections::BTreeMap;
@@ -62,18 +64,22 @@ impl<'a> Ties<'a> {
             // With only one node there is nothing to choose, and its own refusals say more.
             let only = tie.nodes.first().copied().filter(|_| tie.nodes.len() == 1);
             let mut members = state.tasks_unassigned().filter(|it| group.has(it.service_id));
-            let node_id = members.find_map(|member| home::of(state, member)).or_else(|| {
-                group.members.iter().find_map(|it| placement::written_node(state, &it.spec.task))
-            });
+            let node_id =
+                members.find_map(|member| preferred_node::of(state, member)).or_else(|| {
+                    group
+                        .members
+                        .iter()
+                        .find_map(|it| placement::written_node(state, &it.spec.task))
+                });
             let services = group.members.iter().filter_map(|member| member.service);
-            let need = services.map(|service| room::need(state, service.id)).sum();
+            let need = services.map(|service| capacity::need(state, service.id)).sum();
             cluster.memory.set_need(ServiceId::MAX, need);
             let at_home =
                 node_id.and_then(|_| self.place(cluster, TaskRequest { node_id, ..whole.clone() }));
             let chosen = at_home.or_else(|| self.place(cluster, whole)).or(only);
             cluster.memory.set_need(ServiceId::MAX, 0);
             if chosen.is_none() && !tie.nodes.is_empty() {
-                tie.reason.push_str(", but none has room for all now");
+                tie.reason.push_str(", but none has enough capacity for all now");
             }
             tie.nodes = Vec::from_iter(chosen);
             // The task itself is placed later, but the next group may prefer to avoid its node.
@@ -93,8 +99,8 @@ impl<'a> Ties<'a> {
         !self.known.is_empty()
     }
 
-    /// Keeps room for the members that do not exist yet, until [`Self::free_room`].
-    pub(super) fn keep_room(&mut self, cluster: &mut Cluster) {
+    /// Keeps capacity for the members that do not exist yet, until [`Self::free_capacity`].
+    pub(super) fn keep_capacity(&mut self, cluster: &mut Cluster) {
         for (group, tie) in self.known.clone().into_values() {
             let needs = awaited(&group);
             if needs != Needs::default() {
@@ -105,7 +111,7 @@ impl<'a> Ties<'a> {
     }
 
     /// Takes all placeholders out of the view.
-    pub(super) fn free_room(&mut self, cluster: &mut Cluster) {
+    pub(super) fn free_capacity(&mut self, cluster: &mut Cluster) {
         for (bits, service_id) in (1..).zip(std::mem::take(&mut self.placeholders)) {
             cluster.release(service_id, TaskId::from_bits(bits));
         }

@@ -1,16 +1,17 @@
 //! Serves [`shoal_model::rpc::Method::VolumeFeed`]. The leader sends a node all its orders whenever
 //! one changes, and the node sends all its reports likewise.
 
-use crate::claims::{Lane, NodeReports, found_data, volume_reports};
 use crate::context::Context;
 use crate::runner::{self, Reconciler};
 use crate::volume_feeds::{Feed, VolumeFeeds};
+use crate::write_budget::Lane;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::feed::VolumeReports;
 use shoal_model::volume::found::FoundData;
 use shoal_model::{NodeId, Volume};
-use shoal_rules::volumes::orders::{orders, parties};
-use shoal_rules::volumes::stamps::take_report;
+use shoal_rules::cluster::claims::{NodeReports, found_data, volume_reports};
+use shoal_rules::data::volumes::markers::take_report;
+use shoal_rules::data::volumes::orders::{orders, parties};
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State};
 use shoal_transport::{RpcReceiver, RpcSender, RpcStream, StreamError};
@@ -97,8 +98,8 @@ pub(crate) async fn serve(
     let Some(feed) = context.volume_feeds.open(node_id) else {
         return stream.reply::<()>(&refusal).await;
     };
-    // After a reboot, the first orders let a holder write again. They must not come from a leader
-    // that is deposed.
+    // After a reboot, the first orders let a primary node write again. They must not come from a
+    // leader that is deposed.
     let result = if context.consensus.read_barrier().await.is_ok() {
         let (sender, receiver) = stream.split();
         tokio::select! {

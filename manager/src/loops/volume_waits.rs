@@ -1,18 +1,17 @@
 //! Why the scheduler keeps a task from its volumes although a node may fit. The texts are stored
 //! with the task, so they hold nothing that changes with time.
 
+use shoal_model::primitives::fencing;
 use shoal_model::spec::OnPartition;
 use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::volume::{BtrfsSupport, DataSource, Step, declaration};
-use shoal_model::{
-    NodeId, OperationId, ServiceMode, Task, TaskId, Timestamp, Volume, VolumeId, fence,
-};
+use shoal_model::{NodeId, OperationId, ServiceMode, Task, TaskId, Timestamp, Volume, VolumeId};
 use shoal_rules::access::Later;
+use shoal_rules::data::volumes::changes::{operation, operation_name, set_policy};
+use shoal_rules::data::volumes::placement::check_layout;
+use shoal_rules::data::volumes::protection::followed;
+use shoal_rules::data::volumes::{markers, terms};
 use shoal_rules::task::{is_on_down_node, longest_fence_timeout};
-use shoal_rules::volumes::changes::{operation, operation_name, set_policy};
-use shoal_rules::volumes::placement::check_layout;
-use shoal_rules::volumes::protection::followed;
-use shoal_rules::volumes::{stamps, terms};
 use shoal_rules::{IdSource, Moment};
 use shoal_store::{State, holds_node, slot_of};
 use std::collections::BTreeMap;
@@ -25,7 +24,7 @@ use std::time::Duration;
 pub(super) struct RemovedWriters<'a> {
     /// A task that may still have the data open, by the volume's name or by the host path.
     open: BTreeMap<&'a Path, &'a Task>,
-    /// The time until the first of the writers on silent nodes is certain to have stopped.
+    /// The time until the first of the writers on unreachable nodes is certain to have stopped.
     pub(super) fence_left: Option<Duration>,
 }
 
@@ -43,11 +42,11 @@ impl<'a> RemovedWriters<'a> {
             let Some(node_id) = task.node_id else { continue };
             let answers = state.ready_node(node_id).is_some();
             let passed = down_for.get(&node_id).copied().unwrap_or_default();
-            let left = (timeout + fence::MARGIN).saturating_sub(passed);
+            let left = (timeout + fencing::MARGIN).saturating_sub(passed);
             let is_fencing = task.on_partition == OnPartition::Stop && !left.is_zero();
             let paths = task.spec.written_paths().filter(|_| answers);
             found.open.extend(paths.map(|path| (Path::new(path), &**task)));
-            // A volume on a silent node keeps new tasks waiting by itself, unless it is shared.
+            // A volume on an unreachable node keeps new tasks waiting anyway, unless it is shared.
             for volume in state
                 .volumes_of(task)
                 .filter(|volume| answers || (is_fencing && volume.is_shared()))
@@ -113,12 +112,13 @@ pub(super) fn before_placement(
             if volume.is_closed() {
                 return Some(kept_closed(state, volume));
             }
-            // If the holder is not ready, a warning about the volume's stamps comes first. The
-            // usual advice for a lost node would be a restore, which hides the newer data.
+            // If the primary node is not ready, a warning about the volume's generation markers
+            // comes first. The usual advice for a lost node would be a restore, which hides the
+            // newer data.
             let warning = state
                 .ready_node(volume.node_id)
                 .is_none()
-                .then(|| stamps::warning(state, volume))??;
+                .then(|| markers::warning(state, volume))??;
             Some(refusal(warning.reason, warning.fix))
         });
     closed.or_else(|| second_writer(state, task)).or_else(|| removed.refusal(state, task))
@@ -210,12 +210,12 @@ fn kept_closed(state: &State, volume: &Volume) -> Refusal {
         shoal_scheduler::way_out(volume, holder, is_ambiguous)
     };
     let Some(operation) = &volume.status.operation else {
-        if let Some(warning) = stamps::warning(state, volume) {
+        if let Some(warning) = markers::warning(state, volume) {
             return refusal(warning.reason, warning.fix);
         }
         if volume.status.doubt.is_some() {
             return refusal(
-                format!("the stamps of volume `{name}` are being compared"),
+                format!("the generation markers of volume `{name}` are being compared"),
                 "wait".to_owned(),
             );
         }
@@ -243,8 +243,8 @@ fn kept_closed(state: &State, volume: &Volume) -> Refusal {
 }
 
 /// Refuses a task that could start with other data, or with the same shared data, while its slot
-/// may still be writing on a silent node. With local data that happens when an update changes the
-/// mounts. Otherwise the volume itself keeps the task waiting.
+/// may still be writing on an unreachable node. With local data that happens when an update changes
+/// the mounts. Otherwise the volume itself keeps the task waiting.
 fn second_writer(state: &State, task: &Task) -> Option<Refusal> {
     let service = state.service(task.service_id).filter(|_| task.slot != 0)?;
     let may_write =

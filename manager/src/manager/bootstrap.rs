@@ -1,12 +1,12 @@
-//! The first entries of a new cluster: its object with authority and tokens, and its first manager.
+//! The first entries of a new cluster: its object with CA and tokens, and its first manager.
 
 use crate::ca_server::new_node;
+use shoal_model::cluster::level::FEATURE_LEVEL;
+use shoal_model::cluster::node::ManagerStatus;
 use shoal_model::cluster::{JoinSecret, RootCa};
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::CertificateResponse;
-use shoal_model::level::FEATURE_LEVEL;
-use shoal_model::node::ManagerStatus;
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{
     Availability, Cluster, ClusterId, ClusterSpec, Meta, NodeId, NodeRole, RaftNodeId,
 };
@@ -30,7 +30,7 @@ pub struct FoundingRequest {
     /// Whether it takes tasks.
     pub availability: Availability,
     pub spec: ClusterSpec,
-    /// The user's own authority.
+    /// The user's own CA.
     pub signing_ca: Option<RootCa>,
 }
 
@@ -59,7 +59,7 @@ pub enum FoundingError {
     Authority(#[from] CaError),
 }
 
-/// Makes a cluster: its authority, its tokens, its first node and that node's certificate.
+/// Makes a cluster: its CA, its tokens, its first node and that node's certificate.
 ///
 /// # Errors
 /// See [`FoundingError`].
@@ -118,7 +118,7 @@ pub fn found(
         next_unlock_key: request.spec.autolock.then(|| ids.unlock_key()),
         version_before_key: None,
         root_rotation: None,
-        rehearsals: Default::default(),
+        restore_tests: Default::default(),
         audit: Default::default(),
     };
     // The level comes first: the settings, and a request right after `init`, may need it.

@@ -66,7 +66,7 @@ impl RpcHandler for ManagerHandle {
 }
 
 /// Whether a call of Raft from `caller`, who has a manager's certificate, proves that `state` has
-/// gone back in time, as it does when a provider's snapshot of the machine is put back.
+/// gone back in time, as it does when the machine is reverted to a provider's snapshot.
 ///
 /// That is so if `state` has never had a second manager: then nobody else can have the root's key,
 /// so a later state has issued that certificate. A former manager could have forged it, and so

@@ -8,8 +8,9 @@
 use super::member::{self, Joining, MemberRecord};
 use super::place::{self, RaftJoinError};
 use futures_util::future::BoxFuture;
-use shoal_model::session::ManagerPeer;
-use shoal_model::{NodeId, level};
+use shoal_model::NodeId;
+use shoal_model::cluster::level;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_raft::Disk;
 use shoal_transport::Connector;
 use std::path::Path;

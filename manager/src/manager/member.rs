@@ -1,4 +1,4 @@
-//! The record of this node's place in Raft, on disk, and the directories of its logs.
+//! The on-disk record of this node's Raft membership, and the directories of its logs.
 
 use serde::{Deserialize, Serialize};
 use shoal_model::RaftNodeId;
@@ -133,7 +133,7 @@ pub(super) fn set_aside(
         let kept = data_dir.join(DAMAGED_NAME);
         empty(disk, &kept)?;
         disk.rename(&log, &kept).map_err(failed("move", &log))?;
-        tracing::warn!(path = %kept.display(), "the damaged Raft log is set aside; the disk may be failing");
+        tracing::warn!(path = %kept.display(), "the damaged Raft log is kept under another name; the disk may be failing");
     }
     remove(disk, &data_dir.join(RECORD_NAME))?;
     remove_logs(disk, data_dir, DAMAGED_NAME)

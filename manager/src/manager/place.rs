@@ -1,4 +1,4 @@
-//! Asks the leader for a place in Raft, and notifies it when this manager's address has changed.
+//! Asks the leader for Raft membership, and notifies it when this manager's address has changed.
 
 use super::member::RecordError;
 use crate::context::Context;
@@ -8,8 +8,8 @@ use shoal_model::control::request::GetNode;
 use shoal_model::control::{
     ControlRequest, NodeView, RaftJoinRequest, RaftJoinResponse, RaftRejoinRequest, Response as _,
 };
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, NodeRole, RaftNodeId};
 use shoal_store::consensus::Leadership;
 use shoal_transport::{CallError, Connector, Expect, call};
@@ -55,7 +55,7 @@ pub enum RaftJoinError {
     #[error("failed to look this node up")]
     Answer(#[from] RpcError),
     /// A manager of 0.1.0 may lead.
-    #[error("at feature level {level} the cluster can't replace a manager's log by itself")]
+    #[error("at feature level {level} the cluster can't replace a manager's log automatically")]
     OldCluster { level: u32 },
     #[error(transparent)]
     Record(#[from] RecordError),

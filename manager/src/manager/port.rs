@@ -2,7 +2,7 @@
 
 use super::ManagerHandle;
 use futures_util::future::BoxFuture;
-use shoal_model::command::ObjectKey;
+use shoal_model::store::command::ObjectKey;
 use shoal_store::{Change, WatchItem};
 
 impl ManagerHandle {

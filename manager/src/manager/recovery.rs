@@ -5,15 +5,18 @@ use crate::ca_server::new_node;
 use crate::issuer::{IssueError, Issuer};
 use crate::role_manager::manager_peers;
 use shoal_model::cluster::UnlockKey;
+use shoal_model::cluster::level;
+use shoal_model::cluster::node::ManagerStatus;
 use shoal_model::codec::CodecError;
-use shoal_model::command::{Command, Object, Outcome, Rejection, StoreAction};
 use shoal_model::control::CertificateResponse;
-use shoal_model::node::ManagerStatus;
-use shoal_model::session::ManagerPeer;
-use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp, level};
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::store::command::{Command, Object, Outcome, Rejection, StoreAction};
+use shoal_model::{Availability, Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp};
 use shoal_raft::{Disk, Envelope, KeyError, OpenError, RaftKey};
-use shoal_rules::volumes::changes::after_recovery;
-use shoal_rules::{IdSource, entrance, preview, records};
+use shoal_rules::IdSource;
+use shoal_rules::data::volumes::changes::after_recovery;
+use shoal_rules::ingress::{self, dns_records};
+use shoal_rules::validate::preview;
 use shoal_store::consensus::WallClock;
 use shoal_store::snapshot::{ImportError, Importer, export};
 use shoal_store::{State, Violation, check_invariants, role_now};
@@ -44,7 +47,7 @@ pub enum RecoveryError {
     Log { reason: String },
     #[error("the state holds no cluster")]
     NoCluster,
-    #[error("failed to use the cluster's authority")]
+    #[error("failed to use the cluster's CA")]
     Authority(#[from] CaError),
     #[error("failed to get this manager's certificate")]
     Issue(#[from] IssueError),
@@ -76,7 +79,7 @@ pub fn write_backup(state: &State, key: &UnlockKey) -> Result<Vec<u8>, RecoveryE
     Ok(backup)
 }
 
-/// Opens a backup, and checks its state and its authority.
+/// Opens a backup, and checks its state and its CA.
 ///
 /// # Errors
 /// See [`RecoveryError`].
@@ -102,9 +105,9 @@ pub fn read_backup(backup: &[u8], key: &UnlockKey) -> Result<State, RecoveryErro
 }
 
 /// Withdraws what a backup would otherwise bring back: join tokens that were rotated since, claims
-/// on DNS records and on floating addresses, the right to remove backups, and keys in the clear on
-/// a node that `is_sealed`. A backup of 0.1.0 that has volumes gets the feature level at which
-/// their stamps are compared.
+/// on DNS records and on floating IPs, the right to remove backups, and keys in the clear on a node
+/// that `is_sealed`. A backup of 0.1.0 that has volumes gets the feature level at which their
+/// generation markers are compared.
 ///
 /// # Errors
 /// See [`RecoveryError`].
@@ -120,12 +123,12 @@ pub fn renew_backup(
     cluster.spec.autolock |= is_sealed;
     cluster.spec.set_restored_at(Some(clock.now()));
     let mut actions = vec![StoreAction::Update(Object::Cluster(Box::new(cluster)))];
-    actions.extend(records::forget_all(state));
-    let mut restored = entrance::current(state);
-    entrance::forget_holders(&mut restored);
-    actions.extend(entrance::write(state, restored));
-    // Only nodes of this level report their stamps, and only they leave the tasks of volumes alone
-    // until then.
+    actions.extend(dns_records::forget_all(state));
+    let mut restored = ingress::current(state);
+    ingress::forget_holders(&mut restored);
+    actions.extend(ingress::write(state, restored));
+    // Only nodes of this level report their generation markers, and only they leave the tasks of
+    // volumes alone until then.
     let is_held = state.nodes().any(|node| node.spec.labels.contains_key(level::HOLD_LABEL));
     let must_rise = !is_held && state.volumes().any(|volume| volume.has_local_data());
     if must_rise || state.feature_level() >= level::V0_2 {
@@ -156,7 +159,7 @@ impl Recovery {
     /// Makes the node that signed the request the only manager, and all other managers workers. A
     /// key that `state` does not know becomes a new node, with `availability`. The unlock key that
     /// its files are `sealed_with` stays in force. So does its `present` certificate, if it will do
-    /// and only an external authority could sign another.
+    /// and only an external CA could sign another.
     ///
     /// # Errors
     /// See [`RecoveryError`].
@@ -259,16 +262,16 @@ impl Recovery {
     }
 }
 
-/// The node, as one whose stamps the volumes wait for. A node that has never had a session has no
-/// data.
+/// The node, as one whose generation markers the volumes wait for. A node that has never had a
+/// session has no data.
 fn owing(node: &Node) -> Node {
     let mut node = node.clone();
     node.data.owes_report = node.description.is_some();
     node
 }
 
-/// Gives `node` its role in a cluster whose only manager is `own`. The other managers are gone by
-/// the operator's word, so nothing waits for them.
+/// Gives `node` its role in a cluster whose only manager is `own`. The other managers are gone on
+/// the operator's confirmation, so nothing waits for them.
 fn recast(node: &Node, own: NodeId, level: u32) -> Option<StoreAction> {
     let role = if node.id == own { NodeRole::Manager } else { NodeRole::Worker };
     let is_awaited = level >= level::V0_2 && (node.id == own || node.manager.is_none());
@@ -282,7 +285,7 @@ fn recast(node: &Node, own: NodeId, level: u32) -> Option<StoreAction> {
 mod tests {
     use super::*;
     use crate::testing::{CountingIds, ManualClock};
-    use shoal_model::dns_name::DnsName;
+    use shoal_model::ingress::dns_name::DnsName;
     use shoal_model::{ClusterSpec, testing};
     use shoal_store::Entity;
 

@@ -2,11 +2,11 @@
 //! leader.
 
 use super::ManagerHandle;
-use crate::conditions::lost_quorum;
+use crate::lost_quorum;
 use futures_util::future::BoxFuture;
 use shoal_model::NodeId;
-use shoal_model::command::ObjectKey;
-use shoal_model::condition::Condition;
+use shoal_model::monitoring::condition::Condition;
+use shoal_model::store::command::ObjectKey;
 use shoal_store::WatchItem;
 
 impl ManagerHandle {

@@ -4,17 +4,17 @@ mod healing;
 
 use super::{Founding, FoundingRequest, ManagerHandle, ManagerOptions, RandomIds, Start};
 use super::{Manager, ManagerError, SystemClock, forget, found, handler};
-use shoal_model::command::StoreAction;
 use shoal_model::control::request::{
     AttachContainer, CreateNetwork, CreateService, DetachContainer, GetCluster, GetNode,
     GetService, ListNodes, RemoveNode, UpdateNode,
 };
 use shoal_model::control::{ControlRequest, ControlResponse, NodeView, Request, Response};
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::network::{
     AttachmentRequest, NetworkSpec, WireGuardBackend, WireGuardDescription,
 };
 use shoal_model::rpc::{Access, ErrorCode, Method, RpcError};
-use shoal_model::session::ManagerPeer;
+use shoal_model::store::command::StoreAction;
 use shoal_model::{
     Availability, Cluster, ClusterSpec, ContainerId, NetworkId, NodeDescription, NodeId, NodeRole,
     NodeState, NodeStatus, ServiceId, ServiceMode, ServiceSpec,
@@ -462,7 +462,7 @@ async fn a_second_founding_in_one_directory_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_manager_that_has_always_been_alone_believes_a_stranger_about_its_log() {
+async fn only_a_manager_that_has_always_been_alone_believes_a_outsider_about_its_log() {
     let mut first = Host::new();
     first.found().await;
     let mut second = Host::new();

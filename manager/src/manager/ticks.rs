@@ -4,8 +4,8 @@
 use shoal_model::cluster::RaftTicks;
 use shoal_model::control::request::GetCluster;
 use shoal_model::control::{ControlRequest, Response as _};
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::Method;
-use shoal_model::session::ManagerPeer;
 use shoal_model::{Cluster, codec};
 use shoal_raft::Disk;
 use shoal_transport::{Connector, Expect, call};

@@ -1,19 +1,19 @@
-//! What proxies have told the leader about failing requests, until `loops::judge` takes it.
+//! What proxies have told the leader about failing requests, until `loops::analysis` takes it.
 
 use parking_lot::Mutex;
 use shoal_model::NodeId;
 use shoal_model::route::RouteKey;
-use shoal_model::survey::{Counts, SurveyAnswer};
+use shoal_model::route::traffic_poll::{Counts, TrafficPollAnswer};
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
 
-/// The most answers of one node that wait. An honest node sends one for each survey.
+/// The maximum number of answers of one node that wait. An honest node sends one for each poll.
 const ANSWERS_PER_NODE_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct News {
     /// `None`: the node's proxy does not run.
-    pub(crate) answers: Vec<(NodeId, Option<SurveyAnswer>)>,
+    pub(crate) answers: Vec<(NodeId, Option<TrafficPollAnswer>)>,
     /// The latest requests of the routes that have failed some.
     pub(crate) failures: BTreeMap<RouteKey, Counts>,
 }
@@ -25,7 +25,7 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    pub(super) fn add_answer(&self, node_id: NodeId, answer: Option<SurveyAnswer>) {
+    pub(super) fn add_answer(&self, node_id: NodeId, answer: Option<TrafficPollAnswer>) {
         let answers = &mut self.news.lock().answers;
         if answers.iter().filter(|(id, _)| *id == node_id).count() < ANSWERS_PER_NODE_MAX {
             answers.push((node_id, answer));

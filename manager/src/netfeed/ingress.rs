@@ -3,18 +3,18 @@
 
 use super::count::count;
 use rustls_pki_types::PrivateKeyDer;
-use shoal_model::certificate::Certificate;
 use shoal_model::cluster::Redacted;
-use shoal_model::command::ObjectKey;
-use shoal_model::entrance::NodeStanding;
-use shoal_model::ingress::{ProxyRoute, SiteCertificate};
-use shoal_model::netstate::{
+use shoal_model::ingress::IngressNodeState;
+use shoal_model::ingress::certificate::Certificate;
+use shoal_model::messages::netstate::{
     NetKey, NetProxy, NetRecord, NetRouted, NetRoutes, NetSite, STACK_LABEL,
 };
 use shoal_model::route::PAGE_BYTES_MAX;
-use shoal_model::route_options::ErrorPages;
+use shoal_model::route::options::ErrorPages;
+use shoal_model::route::proxy::{ProxyRoute, SiteCertificate};
+use shoal_model::store::command::ObjectKey;
 use shoal_model::{NetworkId, Node, Service, ServiceId};
-use shoal_rules::entrance::{is_ingress_node, is_out_of_service, runs_proxy, unchecked};
+use shoal_rules::ingress::{is_ingress_node, is_out_of_service, runs_proxy, unchecked};
 use shoal_store::{Change, Entity, Route, State};
 use shoal_transport::files::pem;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,9 @@ pub(super) fn proxy(state: &State, node: &Node) -> Option<NetProxy> {
         settings,
         reports_draining: true,
         is_out_of_service: is_out_of_service(state, node),
-        is_followed: state.entrance().is_some_and(|entrance| !entrance.members.is_empty()),
+        is_followed: state
+            .ingress_nodes()
+            .is_some_and(|ingress_nodes| !ingress_nodes.members.is_empty()),
     })
 }
 
@@ -238,8 +240,8 @@ pub(super) fn dirty_all(state: &State, dirty: &mut BTreeSet<NetKey>) {
 
 /// The records that a change of the store concerns at first hand.
 pub(super) fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
-    // Traefik's labels are judged together, so those of one service may open or close the routes of
-    // any other.
+    // Traefik's labels are evaluated together, so those of one service may open or close the routes
+    // of any other.
     if state.concerns_labels(change) {
         dirty.extend(state.services_routed().map(|service| NetKey::Routes(service.id)));
     }
@@ -275,7 +277,7 @@ pub(super) fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>
     }
 }
 
-fn standing_of(entity: Option<&Entity>) -> Option<NodeStanding> {
+fn standing_of(entity: Option<&Entity>) -> Option<IngressNodeState> {
     let node = entity?.as_node()?;
     is_ingress_node(node).then(|| unchecked(node))
 }
@@ -290,8 +292,8 @@ fn dirty_with(state: &State, entity: &Entity, dirty: &mut BTreeSet<NetKey>) {
         Entity::Task(task) if !task.endpoints.is_empty() => {
             dirty.insert(NetKey::Routed(task.service_id));
         }
-        Entity::Entrance(entrance) => {
-            let members = entrance.members.keys();
+        Entity::Entrance(ingress_nodes) => {
+            let members = ingress_nodes.members.keys();
             dirty.extend(members.flat_map(|id| [NetKey::Proxy(*id), NetKey::Node(*id)]));
         }
         Entity::Service(service) => {

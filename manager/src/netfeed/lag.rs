@@ -2,7 +2,7 @@
 
 use super::records::{has_ingress, is_reachable};
 use shoal_model::{Availability, NodeId, Service, Task, TaskState, Version};
-use shoal_rules::entrance::runs_proxy;
+use shoal_rules::ingress::runs_proxy;
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

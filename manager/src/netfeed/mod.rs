@@ -3,7 +3,7 @@
 //!
 //! The feeds run on the leader only and keep nothing durable: which version each node has applied
 //! lives in memory and dies with the term. A node whose lease is over is not waited for: it refuses
-//! by itself what it can't confirm.
+//! on its own what it can't confirm.
 //!
 //! * `records`: pure conversion of stored objects into records for nodes.
 //! * [`catalogue`]: all records with whom they concern, kept up to date change by change, pure.
@@ -34,16 +34,16 @@ mod tests;
 pub use catalogue::view;
 pub use records::is_reachable;
 pub(crate) use records::record;
-pub use shoal_rules::entrance::is_ingress_node;
+pub use shoal_rules::ingress::is_ingress_node;
 pub use term::NotConfirmed;
 pub(crate) use term::{FeedTerm, Leases};
 pub use traffic::{RouteTraffic, Traffic};
 
 use parking_lot::Mutex;
 use shoal_model::control::{NodeNetworkView, Phase, ServiceProgress};
-use shoal_model::ingress::FailingPaths;
+use shoal_model::route::proxy::FailingPaths;
+use shoal_model::route::traffic_poll::TrafficPoll;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::survey::Survey;
 use shoal_model::{NodeId, Service, Version};
 use shoal_store::consensus::Consensus;
 use shoal_store::{State, Store};
@@ -199,14 +199,14 @@ impl NetFeeds {
         self.term().map(|term| term.failing_paths()).unwrap_or_default()
     }
 
-    /// Sends `survey` to all connected ingress nodes. The cluster must have feature level 9.
-    pub(crate) fn survey(&self, survey: Survey) {
+    /// Sends `traffic_poll` to all connected ingress nodes. The cluster must have feature level 9.
+    pub(crate) fn traffic_poll(&self, traffic_poll: TrafficPoll) {
         if let Some(term) = self.term() {
-            term.survey(&Arc::new(survey));
+            term.traffic_poll(&Arc::new(traffic_poll));
         }
     }
 
-    /// The answers to surveys, and the failures of routes, since the last call.
+    /// The answers to polls, and the failures of routes, since the last call.
     pub(crate) fn take_news(&self) -> inbox::News {
         self.term().map(|term| term.inbox.take()).unwrap_or_default()
     }

@@ -4,11 +4,12 @@
 //! enters and the node of the task must agree on that, so it begins with feature level 11.
 
 use super::count::count;
-use shoal_model::ingress::PROXY_PORTS;
-use shoal_model::netstate::{EndpointId, NetKey, TaskTargets};
+use shoal_model::cluster::level;
+use shoal_model::messages::netstate::{EndpointId, NetKey, TaskTargets};
 use shoal_model::network::{Endpoint, NetworkAttachment};
+use shoal_model::route::proxy::PROXY_PORTS;
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
-use shoal_model::{Service, ServiceId, Task, TaskState, level};
+use shoal_model::{Service, ServiceId, Task, TaskState};
 use shoal_store::{State, clash};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,18 +2,18 @@
 
 use super::ingress;
 use super::ports::{is_ingress, own_targets};
-use shoal_model::lifecycle::Lifecycle;
-use shoal_model::netstate::{
+use shoal_model::messages::netstate::{
     EndpointId, GUARDED_PORT_MIN, NetDaemon, NetEndpoint, NetKey, NetLease, NetNetwork, NetNode,
     NetRecord, NetRouted, NetService, STACK_LABEL,
 };
+use shoal_model::spec::lifecycle::Lifecycle;
 use shoal_model::{
     AddressLease, Attachment, Network, Node, NodeDescription, NodeId, NodeRole, Service, Task,
     TaskState,
 };
-use shoal_rules::defaults::{moved_port, route_ports};
-use shoal_rules::entrance::runs_proxy;
+use shoal_rules::ingress::runs_proxy;
 use shoal_rules::orchestrator::is_current;
+use shoal_rules::task::defaults::{moved_port, route_ports};
 use shoal_rules::task::{in_rotation, is_lost, served_at_last_report};
 use shoal_store::{State, address_owner, role_now};
 use std::collections::BTreeSet;

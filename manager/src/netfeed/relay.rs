@@ -6,7 +6,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shoal_model::NodeId;
-use shoal_model::netstate::{NetFeedMessage, NetFeedRequest};
+use shoal_model::messages::netstate::{NetFeedMessage, NetFeedRequest};
 use shoal_model::rpc::Method;
 use shoal_store::State;
 use shoal_store::consensus::{Consensus, Leadership};

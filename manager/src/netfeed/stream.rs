@@ -2,7 +2,7 @@
 
 use super::term::{Changed, FeedBatch, FeedTerm, Update};
 use shoal_model::NodeId;
-use shoal_model::netstate::{
+use shoal_model::messages::netstate::{
     NET_CHANGES_PER_MESSAGE_MAX, NetFeedMessage, NetFeedRequest, NetUpdate,
 };
 use shoal_transport::{RpcReceiver, RpcSender, RpcStream, StreamError};
@@ -104,7 +104,7 @@ impl Active {
                     }
                     Some(NetFeedRequest::Proxy(report)) => self.term.reported(self.node_id, self.id, report),
                     Some(NetFeedRequest::Suspects(peers)) => self.term.suspected(self.node_id, self.id, peers),
-                    Some(NetFeedRequest::Surveyed(answer)) => self.term.surveyed(self.node_id, answer),
+                    Some(NetFeedRequest::Polled(answer)) => self.term.polled(self.node_id, answer),
                     Some(NetFeedRequest::Draining(tasks)) => self.term.drains(self.node_id, self.id, tasks),
                     Some(NetFeedRequest::Hello) => return Err(FeedError::Protocol),
                     None => return Ok(()),
@@ -121,7 +121,7 @@ impl Active {
     }
 
     /// Waits until there is something to send, and it may be sent. Dropping the future midway loses
-    /// no wake-up, because the wake-up is put back.
+    /// no wake-up, because the wake-up is restored.
     async fn due(&self, wake: &Notify) {
         if let Some(burst) = self.burst {
             tokio::time::sleep_until(burst.next_at).await;
@@ -139,8 +139,8 @@ impl Active {
         if let Some(version) = batch.confirmed {
             self.send(&NetFeedMessage::Confirmed { version }).await?;
         }
-        if let Some(survey) = batch.survey {
-            self.send(&NetFeedMessage::Survey(Arc::unwrap_or_clone(survey))).await?;
+        if let Some(traffic_poll) = batch.traffic_poll {
+            self.send(&NetFeedMessage::TrafficPoll(Arc::unwrap_or_clone(traffic_poll))).await?;
         }
         if batch.rotate_key {
             self.send(&NetFeedMessage::RotateKey).await?;

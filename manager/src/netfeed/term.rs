@@ -5,14 +5,14 @@ use super::inbox::Inbox;
 use super::lag::Lags;
 use super::rotation::Schedule;
 use super::traffic::{NodeTraffic, Traffic};
-use crate::claims::{draining, proxy_report, survey_answer, suspects};
 use parking_lot::{Mutex, MutexGuard};
-use shoal_model::command::ObjectKey;
 use shoal_model::control::NodeNetworkView;
-use shoal_model::ingress::{FailingPaths, ProxyReport};
-use shoal_model::netstate::{NetChange, NetKey, NetRecord};
-use shoal_model::survey::{Survey, SurveyAnswer};
+use shoal_model::messages::netstate::{NetChange, NetKey, NetRecord};
+use shoal_model::route::proxy::{FailingPaths, ProxyReport};
+use shoal_model::route::traffic_poll::{TrafficPoll, TrafficPollAnswer};
+use shoal_model::store::command::ObjectKey;
 use shoal_model::{NodeId, TaskId, Version};
+use shoal_rules::cluster::claims::{draining, proxy_report, suspects, traffic_poll_answer};
 use shoal_store::consensus::WallClock;
 use shoal_store::{ChangeBatch, State, Store, WatchItem, Watcher};
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,7 +101,7 @@ struct Pending {
     complete: bool,
     confirmed: Option<Version>,
     rotate_key: bool,
-    survey: Option<Arc<Survey>>,
+    traffic_poll: Option<Arc<TrafficPoll>>,
 }
 
 /// The next item that a stream sends.
@@ -109,7 +109,7 @@ pub(super) struct FeedBatch {
     pub(super) update: Option<Update>,
     pub(super) confirmed: Option<Version>,
     pub(super) rotate_key: bool,
-    pub(super) survey: Option<Arc<Survey>>,
+    pub(super) traffic_poll: Option<Arc<TrafficPoll>>,
 }
 
 /// A new state of a node.
@@ -424,7 +424,7 @@ impl FeedTerm {
             update,
             confirmed: pending.confirmed,
             rotate_key: pending.rotate_key,
-            survey: pending.survey,
+            traffic_poll: pending.traffic_poll,
         })
     }
 
@@ -470,19 +470,20 @@ impl FeedTerm {
         }
     }
 
-    pub(super) fn survey(&self, survey: &Arc<Survey>) {
+    pub(super) fn traffic_poll(&self, traffic_poll: &Arc<TrafficPoll>) {
         let Inner { feeds, catalogue, .. } = &mut *self.lock();
         for (_, feed) in feeds.iter_mut().filter(|(node_id, _)| catalogue.has_proxy(**node_id)) {
-            feed.pending.survey = Some(Arc::clone(survey));
+            feed.pending.traffic_poll = Some(Arc::clone(traffic_poll));
             feed.wake.notify_one();
         }
     }
 
-    /// Keeps a node's answer to a survey, if it was told to run a proxy.
-    pub(super) fn surveyed(&self, node_id: NodeId, answer: Option<SurveyAnswer>) {
+    /// Keeps a node's answer to a poll, if it was told to run a proxy.
+    pub(super) fn polled(&self, node_id: NodeId, answer: Option<TrafficPollAnswer>) {
         if self.lock().catalogue.has_proxy(node_id) {
             let state = self.store.view();
-            self.inbox.add_answer(node_id, answer.map(|answer| survey_answer(&state, answer)));
+            self.inbox
+                .add_answer(node_id, answer.map(|answer| traffic_poll_answer(&state, answer)));
         }
     }
 

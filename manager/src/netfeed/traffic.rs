@@ -1,8 +1,8 @@
 //! What the proxies have counted, as their nodes report it. It lives in the leader's memory only.
 
-use shoal_model::ingress::{FailingPaths, ProxyReport, REPORT_PERIOD, TaskCounters};
 use shoal_model::route::RouteKey;
-use shoal_model::survey::Counts;
+use shoal_model::route::proxy::{FailingPaths, ProxyReport, REPORT_PERIOD, TaskCounters};
+use shoal_model::route::traffic_poll::Counts;
 use shoal_model::{NodeId, TaskId};
 use std::collections::BTreeMap;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@
 //! full disk may be the reason why there is none, and the user must still be able to find and free
 //! it.
 
-use shoal_model::images::ImagePeer;
+use shoal_model::messages::images::ImagePeer;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{Node, NodeId, NodeState};
 use shoal_store::Store;

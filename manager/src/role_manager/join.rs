@@ -1,10 +1,10 @@
-//! A node with a manager's certificate asks for its place in Raft.
+//! A node with a manager's certificate asks for Raft membership.
 
 use super::RoleManager;
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::cluster::node::ManagerStatus;
 use shoal_model::control::{RaftJoinRequest, RaftJoinResponse};
-use shoal_model::node::ManagerStatus;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId};
 use shoal_rules::Failure;
 use shoal_store::State;

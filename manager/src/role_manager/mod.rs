@@ -17,11 +17,11 @@ mod tests;
 use crate::context::Context;
 use crate::runner::{self, Jobs, Reconciler};
 use futures_util::FutureExt as _;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::level::{self, FEATURE_LEVEL};
-use shoal_model::session::ManagerPeer;
+use shoal_model::cluster::level::{self, FEATURE_LEVEL};
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId};
-use shoal_rules::quorum;
+use shoal_rules::cluster::quorum;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::consensus::{Member, ProposeError};
 use shoal_store::{Change, Entity, State};
@@ -205,7 +205,7 @@ impl Reconciler for RoleLoop {
 }
 
 /// The next steps, computed from the store and the membership alone. One removal at a time: the
-/// next is judged from the membership that it leaves.
+/// next is decided from the membership that it leaves.
 fn steps(state: &State, members: &[Member], own: NodeId) -> Vec<Step> {
     let mut steps: Vec<_> =
         state.nodes_in_raft().filter_map(|node| joining_step(node, members)).collect();

@@ -4,10 +4,11 @@
 //! member and add the new one, so another leader can go on from any step.
 
 use super::RoleManager;
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::cluster::level;
+use shoal_model::cluster::node::ManagerStatus;
 use shoal_model::control::RaftRejoinRequest;
-use shoal_model::node::ManagerStatus;
-use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp, level};
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::{Cluster, Node, NodeId, NodeRole, RaftNodeId, Timestamp};
 use shoal_rules::{Failure, level_refusal, no_cluster};
 use shoal_store::State;
 use shoal_store::consensus::Member;

@@ -2,8 +2,8 @@
 
 use crate::context::Context;
 use shoal_model::Author;
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
-use shoal_model::time::ClockWatch;
+use shoal_model::primitives::time::ClockWatch;
+use shoal_model::store::command::{ACTIONS_PER_COMMAND_MAX, StoreAction};
 use shoal_rules::{CLOCK_STEP_MAX, IdSource, Moment, Pass};
 use shoal_store::consensus::ProposeError;
 use shoal_store::{Change, State, WatchItem, Watcher};
@@ -39,8 +39,8 @@ pub trait Reconciler: Send + 'static {
     /// Whether each pass must be committed as one entry, which is never split.
     const IS_ATOMIC: bool = false;
 
-    /// Whether its decisions look for room, so that its views need [`State::readings`].
-    const LOOKS_FOR_ROOM: bool = false;
+    /// Whether its decisions check free memory, so that its views need [`State::readings`].
+    const LOOKS_FOR_CAPACITY: bool = false;
 
     /// Whether the next pass may start a task, and so should wait a moment for fresh readings.
     fn is_about_to_start(&self, _state: &State) -> bool {
@@ -158,7 +158,7 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
 
 fn view<R: Reconciler>(context: &Context) -> Arc<State> {
     let state = context.store.view();
-    if R::LOOKS_FOR_ROOM { Arc::new(context.gauge.attach(&state)) } else { state }
+    if R::LOOKS_FOR_CAPACITY { Arc::new(context.gauge.attach(&state)) } else { state }
 }
 
 /// Commits an empty entry. Earlier proposals have then taken effect or never will, so the next plan

@@ -4,7 +4,7 @@ use super::{FULL_PASS_PERIOD, Jobs, Reconciler, run, while_leading};
 use crate::context::Context;
 use crate::testing::{CountingIds, LocalConsensus, ManualClock};
 use futures_util::FutureExt as _;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{NodeId, testing};
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_spawn::AbortOnDropHandle;

@@ -1,9 +1,9 @@
-//! Network queries: the holder of an address, a block or a port.
+//! Network queries: the owner of an address, a block or a port.
 
 use super::state::State;
 use super::table::Name;
 use ipnet::Ipv4Net;
-use shoal_model::netstate::EndpointId;
+use shoal_model::messages::netstate::EndpointId;
 use shoal_model::network::{INGRESS_NETWORK, NetworkAttachment};
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
 use shoal_model::{
@@ -25,8 +25,8 @@ impl State {
         self.network_by_name(INGRESS_NETWORK).or_else(renamed)
     }
 
-    /// The services that name a network or have a virtual address in it, those that are being
-    /// removed too.
+    /// The services that name a network or have a virtual IP in it, those that are being removed
+    /// too.
     pub fn services_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<Service>> {
         self.indexes
             .services_by_network
@@ -121,12 +121,12 @@ impl State {
             .filter_map(|((_, address), holders)| Some((*address, *holders.first()?)))
     }
 
-    /// The service that has a virtual address.
+    /// The service that has a virtual IP.
     pub fn vip_at(&self, network: NetworkId, address: Ipv4Addr) -> Option<ServiceId> {
         self.indexes.vips.get(&(network, address)).copied()
     }
 
-    /// The virtual addresses within a block.
+    /// The virtual IPs within a block.
     pub fn vips_in(
         &self,
         network: NetworkId,
@@ -138,8 +138,7 @@ impl State {
             .map(|((_, address), service)| (*address, *service))
     }
 
-    /// The virtual addresses of a network as stretches (first, last) that don't touch, lowest
-    /// first.
+    /// The virtual IPs of a network as stretches (first, last) that don't touch, lowest first.
     pub fn vip_stretches(&self, network: NetworkId) -> impl Iterator<Item = (u32, u32)> {
         self.indexes.vip_stretches.of(network)
     }
@@ -165,8 +164,8 @@ impl State {
         Some(networks)
     }
 
-    /// Like [`Self::networks_of`], with the network that gives the task a way out of a node that
-    /// has only IPv6.
+    /// Like [`Self::networks_of`], with the network that gives the task outbound access from a node
+    /// that has only IPv6.
     pub fn networks_on(&self, task: &Task, node_id: NodeId) -> Option<Vec<NetworkAttachment>> {
         let mut networks = self.networks_of(task)?;
         let description = self.node(node_id).and_then(|node| node.description.as_ref());
@@ -191,7 +190,7 @@ impl State {
     }
 
     /// Whether a task has no IPv6 in its own networks. One that is in internal networks only has to
-    /// do without: an address in another network would be a way out.
+    /// do without: an address in another network would give it outbound access.
     fn lacks_ipv6(&self, task: &Task) -> bool {
         let networks = || {
             let own = task.spec.networks.iter();

@@ -3,7 +3,7 @@
 use super::change::Change;
 use super::state::State;
 use super::transaction::Transaction;
-use shoal_model::command::{Command, Object, ObjectKey, Outcome, Rejection, StoreAction};
+use shoal_model::store::command::{Command, Object, ObjectKey, Outcome, Rejection, StoreAction};
 use shoal_model::{Node, Version};
 
 impl State {

@@ -5,14 +5,16 @@ use super::networks::check_endpoints;
 use super::rules::{check_version, invalid};
 use super::tasks::slot_of;
 use super::transaction::Transaction;
-use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::cluster::level;
 use shoal_model::network::Endpoint;
+use shoal_model::service::template;
 use shoal_model::spec::OnPartition;
+use shoal_model::store::command::{ObjectKey, Rejection};
 use shoal_model::task::VolumeAttachment;
 use shoal_model::volume::{SlotName, USED_BY_MAX};
 use shoal_model::{
     NodeId, Task, TaskId, TaskSpec, TaskState, TaskStatus, Version, Volume, VolumeId,
-    is_named_after, level, template,
+    is_named_after,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The changes that an entry made, for watchers.
 
-use shoal_model::command::{Object, ObjectKey};
-use shoal_model::object::StoreObject;
+use shoal_model::store::command::{Object, ObjectKey};
+use shoal_model::store::object::StoreObject;
 use shoal_model::{Author, Meta, Node, Task, Volume};
 use std::sync::Arc;
 
@@ -84,7 +84,7 @@ pub struct Change {
     pub before: Option<Entity>,
     /// `None` if the object was deleted.
     pub after: Option<Entity>,
-    /// The user who asked for the change. `None` if the cluster acted by itself.
+    /// The user who asked for the change. `None` if the cluster acted automatically.
     pub author: Option<Arc<Author>>,
 }
 

@@ -1,13 +1,13 @@
-//! The seam between manager logic and Raft: propose facts, wait for linearizable reads, follow
+//! The interface between manager logic and Raft: propose facts, wait for linearizable reads, follow
 //! leadership, change members.
 //!
 //! `shoal_raft::RaftHandle` is the real implementation. Nothing here knows which Raft library
 //! stands behind it, and nothing here asks the machine for the time: the clock is injected.
 
 use async_trait::async_trait;
-use shoal_model::command::{Rejection, StoreAction};
-use shoal_model::node::KeyDigest;
-use shoal_model::session::ManagerPeer;
+use shoal_model::cluster::node::KeyDigest;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::store::command::{Rejection, StoreAction};
 use shoal_model::{Author, NodeId, RaftNodeId, Timestamp, Version};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -151,8 +151,8 @@ fn leader_text(leader: &Option<ManagerPeer>) -> String {
 /// Agreement between managers.
 #[async_trait]
 pub trait Consensus: Send + Sync + 'static {
-    /// Commits `actions` as one entry, stamped with the injected wall clock, and answers once it is
-    /// applied here.
+    /// Commits `actions` as one entry, timestamped with the injected wall clock, and answers once
+    /// it is applied here.
     ///
     /// # Errors
     /// See [`ProposeError`]; all but [`ProposeError::Unknown`] mean that nothing changed.

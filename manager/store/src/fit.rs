@@ -4,10 +4,10 @@
 
 use super::state::State;
 use super::tasks::{holds_node, host_ports, slot_of};
-use shoal_model::node::DiskShortage;
-use shoal_model::placement::AffinityKind;
-use shoal_model::resources::{GenericResource, generic_need};
+use shoal_model::cluster::node::DiskShortage;
+use shoal_model::primitives::resources::{GenericResource, generic_need};
 use shoal_model::spec::PublishMode;
+use shoal_model::spec::placement::AffinityKind;
 use shoal_model::volume::claimed;
 use shoal_model::{Node, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
 use shoal_scheduler::{AffinityDomain, PathObstacle, Relation, constraint, platform_matches};
@@ -97,7 +97,7 @@ pub fn check_fit(
         });
     }
     check_disk(state, task, node)?;
-    check_room(state, task, node, without)?;
+    check_space(state, task, node, without)?;
     check_affinities(state, task, node, without)?;
     check_homes(state, task, node_id)
 }
@@ -175,7 +175,7 @@ pub fn check_relation(
 }
 
 /// The part of [`check_fit`] that does not depend on where the task and its volumes are now.
-pub fn check_room(
+pub fn check_space(
     state: &State,
     task: &Task,
     node: &Node,
@@ -232,7 +232,7 @@ fn check_resources(
     if let Some(gone) = without.filter(|gone| holds_node(gone)) {
         usage.subtract(gone);
     }
-    if usage.leaves_room(total, wanted) {
+    if usage.leaves_capacity(total, wanted) {
         return Ok(());
     }
     Err(Misfit::Resources)

@@ -6,7 +6,7 @@ use super::spec_versions::SpecVersions;
 use super::state::State;
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::Opaque;
-use shoal_model::command::{Command, ObjectKey, Outcome};
+use shoal_model::store::command::{Command, ObjectKey, Outcome};
 use shoal_model::{Timestamp, Version};
 use std::sync::Arc;
 use tokio::sync::broadcast;

@@ -3,9 +3,9 @@
 
 use super::indexes::{ImageKey, Indexes};
 use super::state::State;
-use shoal_model::digest::Digest;
-use shoal_model::images::Need;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::Need;
 use shoal_model::{Service, ServiceId};
 
 /// An image as a spec names it, and the service that needs it most.

@@ -2,12 +2,12 @@
 
 use super::stretches::Stretches;
 use imbl::{OrdMap, OrdSet};
-use shoal_model::digest::Digest;
-use shoal_model::id::{CredentialId, IdentityId};
-use shoal_model::images::Need;
-use shoal_model::netstate::EndpointId;
+use shoal_model::cluster::node::KeyDigest;
+use shoal_model::image::digest::Digest;
+use shoal_model::messages::images::Need;
+use shoal_model::messages::netstate::EndpointId;
 use shoal_model::network::Endpoint;
-use shoal_model::node::KeyDigest;
+use shoal_model::primitives::id::{CredentialId, IdentityId};
 use shoal_model::route::{RouteKey, RouteSpec};
 use shoal_model::spec::Protocol;
 use shoal_model::volume::SlotKey;
@@ -47,7 +47,7 @@ impl NodeUsage {
 
     /// Whether `more` fits beside the reservations on a machine that has `total`. A resource that
     /// is not requested always fits.
-    pub fn leaves_room(&self, total: Resources, more: Resources) -> bool {
+    pub fn leaves_capacity(&self, total: Resources, more: Resources) -> bool {
         let fits = |used: i128, more: i64, total: i64| {
             more <= 0 || used + i128::from(more) <= i128::from(total)
         };
@@ -91,7 +91,7 @@ pub(crate) struct Indexes {
     pub(crate) volumes_by_guest: OrdSet<(NodeId, VolumeId)>,
     /// Only the tasks that hold their node.
     pub(crate) tasks_by_volume: OrdSet<(VolumeId, TaskId)>,
-    /// Services that name a network or have a virtual address in it.
+    /// Services that name a network or have a virtual IP in it.
     pub(crate) services_by_network: OrdSet<(NetworkId, ServiceId)>,
     /// Services by the name of their stack, including those that are being removed.
     pub(crate) services_by_stack: OrdSet<(String, ServiceId)>,
@@ -129,7 +129,7 @@ pub(crate) struct Indexes {
     pub(crate) vips: OrdMap<(NetworkId, Ipv4Addr), ServiceId>,
     /// The keys of `vips`.
     pub(crate) vip_stretches: Stretches,
-    /// Leased blocks by their first address: prefix length and holder.
+    /// Leased blocks by their first address: prefix length and owner.
     pub(crate) blocks: OrdMap<(NetworkId, Ipv4Addr), (u8, NodeId)>,
     pub(crate) leases_by_node: OrdSet<(NodeId, NetworkId)>,
     pub(crate) attachments_by_node: OrdSet<(NodeId, ContainerId)>,

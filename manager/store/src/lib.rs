@@ -17,10 +17,10 @@
 //! * Applying an entry does no I/O, reads no clock, draws no random number and does not depend on
 //!   the order of a hash map. The crate's `clippy.toml` bans clocks and such maps.
 //! * Nothing panics on the content of an entry. Bad input is a
-//!   [`Rejection`](shoal_model::command::Rejection), which is the same on every manager.
+//!   [`Rejection`](shoal_model::store::command::Rejection), which is the same on every manager.
 //! * An entry takes effect as a whole, or not at all.
-//! * The holder of a volume changes only together with a new epoch, and only while no task can
-//!   write to it. A volume that has one writer gets no second one.
+//! * The primary node of a volume changes only together with a new epoch, and only while no task
+//!   can write to it. A volume that has one writer gets no second one.
 #![forbid(unsafe_code)]
 
 mod addresses;
@@ -59,8 +59,8 @@ mod writers;
 
 pub use change::{Change, ChangeKind, Entity};
 pub use fit::{
-    Misfit, check_affinities, check_fit, check_paths, check_properties, check_relation, check_room,
-    is_followed, last_node, predecessor,
+    Misfit, check_affinities, check_fit, check_paths, check_properties, check_relation,
+    check_space, is_followed, last_node, predecessor,
 };
 pub use handle::{Batch, ChangeBatch, Store, WatchItem, Watcher};
 pub use indexes::NodeUsage;

@@ -1,16 +1,17 @@
 //! Rules about addresses and ports that several kinds of objects share.
 //!
-//! An address of a network has one holder: a task or a container, within a block that its node has
+//! An address of a network has one owner: a task or a container, within a block that its node has
 //! leased, or a service, outside of all blocks. Planners read a view that may be stale; the final
 //! decision is made here. Only a task that [inherits](inherits_addresses) the addresses of its
 //! predecessor shares them, until that has ended.
 
 use super::state::State;
 use super::tasks::holds_node;
-use shoal_model::netstate::EndpointId;
+use shoal_model::cluster::level;
+use shoal_model::messages::netstate::EndpointId;
 use shoal_model::network::{Endpoint, Network};
 use shoal_model::spec::{PortConfig, PublishMode};
-use shoal_model::{NetworkId, NodeId, ServiceId, Task, TaskState, level};
+use shoal_model::{NetworkId, NodeId, ServiceId, Task, TaskState};
 use std::net::Ipv4Addr;
 
 /// Why a task, a container or a service can't have its addresses.
@@ -30,7 +31,7 @@ pub(crate) enum AddressError {
     InUse { address: Ipv4Addr, other: EndpointId },
     #[error("address {address} is not leased to the node")]
     NotLeased { address: Ipv4Addr },
-    #[error("virtual address {address} belongs to service `{holder}`")]
+    #[error("virtual IP {address} belongs to service `{holder}`")]
     OfService { address: Ipv4Addr, holder: ServiceId },
     #[error("address {address} is leased to node `{node}`")]
     Leased { address: Ipv4Addr, node: NodeId },

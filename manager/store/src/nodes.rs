@@ -2,9 +2,10 @@
 
 use super::fit::check_properties;
 use super::state::State;
-use shoal_model::id::bits_with_prefix;
+use shoal_model::cluster::level;
 use shoal_model::network::WireGuardDescription;
-use shoal_model::{Node, NodeDescription, NodeId, NodeRole, Service, Timestamp, level};
+use shoal_model::primitives::id::bits_with_prefix;
+use shoal_model::{Node, NodeDescription, NodeId, NodeRole, Service, Timestamp};
 use std::time::Duration;
 
 /// For this long after its join, a node may be the machine of another node that was reinstalled or

@@ -86,7 +86,7 @@ impl State {
     }
 
     pub(crate) fn records_stacks(&self) -> bool {
-        self.feature_level() >= shoal_model::level::V0_2
+        self.feature_level() >= shoal_model::cluster::level::V0_2
     }
 
     fn first_record(&self, entity: &Entity) -> RecordedStack {

@@ -3,7 +3,7 @@
 use super::indexes::Indexes;
 use super::state::State;
 use super::tasks::holds_node;
-use shoal_model::placement::{Affinity, AffinityKind, Move};
+use shoal_model::spec::placement::{Affinity, AffinityKind, Move};
 use shoal_model::{Service, ServiceId, Task, TaskState};
 use shoal_scheduler::Relation;
 use std::sync::Arc;

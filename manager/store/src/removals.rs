@@ -4,9 +4,9 @@
 //! which `apply` never reads and a snapshot does not hold.
 
 use super::change::{Change, Entity};
-use shoal_model::command::ObjectKey;
 use shoal_model::control::WatchKind;
 use shoal_model::secret::SecretKind;
+use shoal_model::store::command::ObjectKey;
 use shoal_model::{ServiceId, Version};
 use std::collections::VecDeque;
 use std::sync::Arc;

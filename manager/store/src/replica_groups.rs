@@ -3,9 +3,9 @@
 use super::indexes::{GroupKey, Indexes};
 use super::state::State;
 use super::tasks::holds_node;
-use shoal_model::placement::Together;
-use shoal_model::reference::split_tag;
-use shoal_model::replica_group::{DETECTED_MEMBERS_MIN, Membership};
+use shoal_model::image::reference::split_tag;
+use shoal_model::spec::placement::Together;
+use shoal_model::spec::replica_group::{DETECTED_MEMBERS_MIN, Membership};
 use shoal_model::spec::{Mount, MountKind};
 use shoal_model::{Service, ServiceId, ServiceMode, ServiceSpec, TaskState};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,17 +1,18 @@
 //! The credentials of repositories, and who may have them.
 //!
 //! Workers get the credentials of their volumes' repositories. The repository of the cluster's
-//! state holds the key of the authority and all secrets, so it shares neither its location nor its
+//! state holds the key of the CA and all secrets, so it shares neither its location nor its
 //! password with one of those.
 
 use super::state::State;
+use shoal_model::Secret;
+use shoal_model::cluster::level;
 use shoal_model::secret::SecretKind;
 use shoal_model::volume::credentials::{
     Credentials, InvalidCredentials, PASSWORD, SSH_KNOWN_HOSTS,
 };
 use shoal_model::volume::place::{PlaceError, RepositoryLocation, is_same_place};
 use shoal_model::volume::{DataSource, Repository};
-use shoal_model::{Secret, level};
 
 const WHY_APART: &str =
     "workers can open the backups of volumes, and those of the cluster hold its keys";

@@ -5,7 +5,7 @@
 
 use super::state::{State, Stored};
 use super::transaction::Transaction;
-use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::store::command::{ObjectKey, Rejection};
 use shoal_model::{Author, Version};
 use std::sync::Arc;
 

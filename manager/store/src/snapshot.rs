@@ -1,11 +1,11 @@
-//! A state as a row of encoded pages, so that neither side ever holds all bytes at once.
+//! A state as a sequence of encoded pages, so that neither side ever holds all bytes at once.
 
 use super::change::Entity;
 use super::state::State;
 use serde::{Deserialize, Serialize};
+use shoal_model::cluster::level::FEATURE_LEVEL;
 use shoal_model::codec::{self, CodecError};
-use shoal_model::command::{Object, ObjectKey};
-use shoal_model::level::FEATURE_LEVEL;
+use shoal_model::store::command::{Object, ObjectKey};
 use shoal_model::{ServiceId, TaskSpec, Version};
 use std::collections::BTreeMap;
 use std::sync::Arc;

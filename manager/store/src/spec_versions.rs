@@ -6,7 +6,7 @@
 
 use super::change::{Change, Entity};
 use shoal_model::Version;
-use shoal_model::command::ObjectKey;
+use shoal_model::store::command::ObjectKey;
 use std::collections::BTreeMap;
 
 /// Holds only objects whose last change left the spec as it was.

@@ -4,11 +4,11 @@ use super::change::Entity;
 use super::indexes::{Indexes, NodeUsage};
 use super::table::{Indexed, Name, Table};
 use imbl::OrdSet;
+use shoal_model::cluster::node::KeyDigest;
 use shoal_model::cluster::{ClusterSpec, Heartbeats, SLOWDOWN_MAX};
-use shoal_model::command::ObjectKey;
-use shoal_model::node::KeyDigest;
-use shoal_model::readings::Readings;
+use shoal_model::monitoring::readings::Readings;
 use shoal_model::spec::Protocol;
+use shoal_model::store::command::ObjectKey;
 use shoal_model::volume::SlotKey;
 use shoal_model::{
     Network, NetworkId, Node, NodeId, Secret, SecretId, Service, ServiceId, Task, TaskId, Version,
@@ -118,8 +118,8 @@ impl State {
         state
     }
 
-    /// A copy for a decision that looks for room. The readings are one manager's own, so they are
-    /// in no entry and no snapshot, and `apply` never looks at them.
+    /// A copy for a decision that needs free memory. The readings are one manager's own, so they
+    /// are in no entry and no snapshot, and `apply` never looks at them.
     #[must_use]
     pub fn with_readings(&self, readings: Arc<Readings>) -> Self {
         Self { readings, ..self.clone() }
@@ -137,7 +137,7 @@ impl State {
 
     /// The store feature level that the managers agreed on.
     pub fn feature_level(&self) -> u32 {
-        self.feature_level.max(shoal_model::level::BASELINE)
+        self.feature_level.max(shoal_model::cluster::level::BASELINE)
     }
 
     /// How many tasks there are.
@@ -160,7 +160,7 @@ impl State {
         self.cluster().map_or(1, |cluster| cluster.slowdown.clamp(1, SLOWDOWN_MAX))
     }
 
-    /// The times by which nodes are judged now.
+    /// The current timeouts for detecting failed nodes.
     pub fn heartbeats(&self) -> Heartbeats {
         self.cluster()
             .map_or_else(|| ClusterSpec::default().heartbeats(1), |cluster| cluster.heartbeats())
@@ -265,7 +265,7 @@ impl State {
 
     /// The next number that no version of the stack or of its services has.
     pub fn next_number_in(&self, stack: &shoal_model::stack::Stack) -> u64 {
-        let is_shared = self.feature_level() >= shoal_model::level::V0_3;
+        let is_shared = self.feature_level() >= shoal_model::cluster::level::V0_3;
         let services = self.services_of_stack(&stack.name).into_iter().filter(|_| is_shared);
         let taken = services.flat_map(|service| {
             let earlier = service.history.earlier.iter().map(|version| version.shown_number());

@@ -1,5 +1,5 @@
-//! Sets of addresses as stretches, so that a search for a free address steps over thousands of
-//! neighbours at once.
+//! Sets of addresses as ranges, so that a search for a free address skips thousands of neighbours
+//! at once.
 
 use imbl::OrdMap;
 use shoal_model::NetworkId;

@@ -3,8 +3,8 @@
 use super::indexes::Indexes;
 use imbl::OrdMap;
 use shoal_model::NodeId;
-use shoal_model::object::{ObjectKey, StoreObject};
 use shoal_model::secret::SecretKind;
+use shoal_model::store::object::{ObjectKey, StoreObject};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 

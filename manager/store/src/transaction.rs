@@ -2,7 +2,7 @@
 
 use super::change::{Change, Entity};
 use super::state::{State, Stored};
-use shoal_model::command::{Command, ObjectKey};
+use shoal_model::store::command::{Command, ObjectKey};
 use shoal_model::{Author, Meta, Timestamp, Version};
 use std::sync::Arc;
 
@@ -76,7 +76,7 @@ impl<'a> Transaction<'a> {
             .extend(originals.filter(|change| change.before.is_some() || change.after.is_some()));
     }
 
-    /// Puts back every object that was touched. All of them are taken out first: a name that went
+    /// Restores every object that was touched. All of them are taken out first: a name that went
     /// from one to another must not be freed by the one that has it now after the one that had it
     /// has it again.
     pub(crate) fn undo(mut self) {

@@ -75,9 +75,9 @@ impl State {
         found.filter_map(|(_, id)| self.volume(*id)).filter(move |volume| volume.node_id != node)
     }
 
-    /// The volume of another holder that has this name on the node: it is on its way there, or the
-    /// node has not set its former data aside yet. A new volume of that name would be overwritten,
-    /// or would mount that old data.
+    /// A volume whose primary node is elsewhere, but that has this name on the node: it is being
+    /// moved there, or the node has not retained its former data under another name yet. A new
+    /// volume of that name would be overwritten, or would mount that old data.
     pub fn name_rival(&self, node: NodeId, name: &str) -> Option<&Arc<Volume>> {
         self.volumes_visiting(node).filter(|volume| volume.name == name).find(|volume| {
             volume.status.operation.as_ref().is_some_and(|operation| operation.target == node)
@@ -85,7 +85,7 @@ impl State {
                     .status
                     .former
                     .iter()
-                    .any(|former| former.node_id == node && former.aside_as.is_none())
+                    .any(|former| former.node_id == node && former.retained_as.is_none())
         })
     }
 
@@ -99,12 +99,12 @@ impl State {
 
     /// A node of the cluster that still has data of an earlier epoch under the volume's name.
     pub fn unsettled_node(&self, volume: &Volume) -> Option<NodeId> {
-        let unsettled = volume.status.former.iter().filter(|former| former.aside_as.is_none());
+        let unsettled = volume.status.former.iter().filter(|former| former.retained_as.is_none());
         unsettled.map(|former| former.node_id).find(|id| self.node(*id).is_some())
     }
 
-    /// Gives the volume another holder, past every rule. This is only for a forecast's copy of the
-    /// store, where no node would take the steps of an operation.
+    /// Changes the volume's primary node, bypassing every rule. This is only for a forecast's copy
+    /// of the store, where no node would take the steps of an operation.
     pub fn assume_holder(&mut self, volume: &Volume, node_id: NodeId) {
         let moved = Volume { node_id, status: VolumeStatus::default(), ..volume.clone() };
         self.put(Entity::Volume(Arc::new(moved)));
@@ -115,8 +115,9 @@ impl State {
         let target =
             volume.status.operation.as_ref().and_then(|operation| self.node(operation.target));
         let user = self.volume_user(volume).map(|_| "a task uses the volume");
-        user.or(target.map(|_| "an operation on its data is under way"))
-            .or(self.unsettled_node(volume).map(|_| "a node has not set its old data aside"))
+        user.or(target.map(|_| "an operation on its data is under way")).or(self
+            .unsettled_node(volume)
+            .map(|_| "a node has not yet retained its old data under another name"))
     }
 
     /// What needs the secret to open a repository, in words for the user.

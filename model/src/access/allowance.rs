@@ -1,10 +1,10 @@
-//! What admins allow stacks beyond the list of what every deployer may set. See
-//! docs/reference/deployers.md.
+//! Exceptions (`allowance` in the API): what admins allow stacks beyond what every deployer may
+//! set. See docs/reference/deployers.md.
 
 use super::pattern::StackPattern;
 use super::rights::Access;
 use crate::Meta;
-use crate::id::AllowanceId;
+use crate::primitives::id::AllowanceId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -56,7 +56,7 @@ pub struct Allowance {
 /// created again.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Allowed {
-    /// Exactly this path of the nodes. A folder below it could be a link to anywhere.
+    /// Exactly this path of the nodes. A directory below it could be a link to anywhere.
     Bind {
         /// As [`bind_path`] returns it.
         path: String,
@@ -69,7 +69,7 @@ pub enum Allowed {
     Volume(String),
     /// A service that the stack's routes may ask about their requests.
     ForwardAuth(String),
-    /// A pattern for [`crate::stack_images::matches()`].
+    /// A pattern for [`crate::image::stack_images::matches()`].
     Image(String),
     /// Exactly this repository, for the backups of the stack's own volumes.
     Backup {
@@ -100,7 +100,7 @@ impl Allowance {
 
 impl Allowed {
     /// The flag of `shoal stack allow` without its dashes, and the path, name or location. An
-    /// allowance has one entry for each such pair.
+    /// exception has one entry for each such pair.
     pub fn subject(&self) -> (&'static str, &str) {
         match self {
             Self::Bind { path, .. } => ("bind", path),
@@ -130,7 +130,7 @@ impl fmt::Display for Allowed {
 }
 
 fn shell_word(text: &str) -> String {
-    let text = crate::error::printable(text, 1_024);
+    let text = crate::primitives::error::printable(text, 1_024);
     shlex::try_quote(&text).unwrap_or_default().into_owned()
 }
 

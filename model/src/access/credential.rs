@@ -1,6 +1,6 @@
-//! What proves an identity. The store holds only digests.
+//! Credentials, which authenticate an identity. The store holds only digests.
 
-use crate::id::{CredentialId, IdentityId};
+use crate::primitives::id::{CredentialId, IdentityId};
 use crate::rpc::{ErrorCode, RpcError};
 use crate::{Meta, Timestamp};
 use serde::{Deserialize, Serialize};

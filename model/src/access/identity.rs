@@ -4,7 +4,7 @@ use super::credential::{CredentialKind, CredentialView};
 use super::grants::Grants;
 use super::oidc::OidcRule;
 use super::rights::Access;
-use crate::id::{CredentialId, IdentityId};
+use crate::primitives::id::{CredentialId, IdentityId};
 use crate::{Meta, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Logins by OpenID Connect: the providers that a cluster trusts, and the rules that tie their
 //! tokens to identities. See `docs/reference/single-sign-on.md`.
 
-use crate::id::{ProviderId, SpentTokenId};
-use crate::redacted::Redacted;
+use crate::primitives::id::{ProviderId, SpentTokenId};
+use crate::primitives::redacted::Redacted;
 use crate::{Meta, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ pub struct ProviderSpec {
     pub name: String,
     /// The URL that its tokens have as `iss`, character by character.
     pub issuer: String,
-    /// Authorities that are trusted for its TLS, besides those of the system.
+    /// CAs that are trusted for its TLS, besides those of the system.
     pub authorities_der: Vec<Vec<u8>>,
     pub purpose: Purpose,
 }

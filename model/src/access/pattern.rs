@@ -1,6 +1,6 @@
 //! What a grant names: stacks, host names and ports.
 
-use crate::error::printable;
+use crate::primitives::error::printable;
 use crate::route::Host;
 use crate::spec::Protocol;
 use serde::{Deserialize, Serialize};
@@ -16,14 +16,16 @@ const QUOTED_CHARS_MAX: usize = 80;
 pub enum GrantError {
     #[error("`{0}` is not a role: use `viewer`, `deployer` or `admin`")]
     Role(String),
-    #[error("`{0}` names no stacks: use a name such as `shop`, a prefix such as `shop*`, or `*`")]
+    #[error(
+        "`{0}` is not a stack pattern: use a name such as `shop`, a prefix such as `shop*`, or `*`"
+    )]
     Stack(String),
     #[error(
-        "`{0}` names no hosts: use a name such as `shop.example.com`, or `*.example.com` for all \
+        "`{0}` is not a host pattern: use a name such as `shop.example.com`, or `*.example.com` for all \
          names below it"
     )]
     Host(String),
-    #[error("`{0}` names no ports: use `8080`, `9000-9100` or `53/udp`")]
+    #[error("`{0}` is not a port or a port range: use `8080`, `9000-9100` or `53/udp`")]
     Port(String),
 }
 

@@ -5,9 +5,9 @@
 pub use crate::cluster::AccessPort;
 
 use crate::NodeId;
-use crate::error::printable;
-use crate::query::NodeQuery;
+use crate::primitives::error::printable;
 use crate::route::Host;
+use crate::rpc::query::NodeQuery;
 use crate::rpc::{Method, RpcError};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

@@ -1,4 +1,4 @@
-//! Fields that were added to a type after [the baseline](crate::level::BASELINE).
+//! Fields that were added to a type after [the baseline](crate::cluster::level::BASELINE).
 //!
 //! bincode is positional, so such a field takes no position. All its occurrences in a value go, in
 //! order, into a *section* with the field's tag. A reader that has the field visits the same

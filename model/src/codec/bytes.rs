@@ -60,14 +60,14 @@ pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Code
 thread_local! {
     /// The memory that values may still take, in bytes. Added fields are read by nested calls,
     /// which share it.
-    static ROOM: Cell<usize> = const { Cell::new(usize::MAX) };
+    static SPACE: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
-/// Runs `reads` with `room` bytes for their values, and also returns the bytes that these take.
-pub(super) fn within<T>(room: usize, reads: impl FnOnce() -> T) -> (T, usize) {
-    let outer = ROOM.replace(room);
+/// Runs `reads` with `space` bytes for their values, and also returns the bytes that these take.
+pub(super) fn within<T>(space: usize, reads: impl FnOnce() -> T) -> (T, usize) {
+    let outer = SPACE.replace(space);
     let value = reads();
-    (value, room - ROOM.replace(outer))
+    (value, space - SPACE.replace(outer))
 }
 
 /// Estimates the memory of a value while it is read. One byte can stand for an empty string of 24
@@ -80,8 +80,8 @@ impl Metered<'_> {
     const NUMBER_WEIGHT: usize = 8;
 
     fn spend(bytes: usize) -> Result<(), DecodeError> {
-        let left = ROOM.get().checked_sub(bytes);
-        ROOM.set(left.unwrap_or(0));
+        let left = SPACE.get().checked_sub(bytes);
+        SPACE.set(left.unwrap_or(0));
         left.map(drop).ok_or(DecodeError::LimitExceeded)
     }
 }

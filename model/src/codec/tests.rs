@@ -1,7 +1,9 @@
 //! Readers and writers of different feature levels.
 
 use super::*;
-use crate::{Service, Task, command, session};
+use crate::messages::session;
+use crate::store::command;
+use crate::{Service, Task};
 use proptest::prelude::*;
 use serde::Deserialize;
 
@@ -148,5 +150,8 @@ fn a_small_message_does_not_become_a_huge_value() {
 #[test]
 fn a_map_that_claims_billions_of_entries_is_an_error() {
     let bytes = encode(&(crate::Version(0), u64::MAX / 2)).unwrap();
-    assert!(matches!(decode::<crate::netstate::NetState>(&bytes), Err(CodecError::Decode(_))));
+    assert!(matches!(
+        decode::<crate::messages::netstate::NetState>(&bytes),
+        Err(CodecError::Decode(_))
+    ));
 }

@@ -1,8 +1,8 @@
 //! The predicted effect of a change on a service.
 
 use crate::codec::Added;
+use crate::route::traefik::LabelRoute;
 use crate::task::Refusal;
-use crate::traefik::LabelRoute;
 use crate::{ServiceSpec, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -40,7 +40,7 @@ pub struct ServicePlan {
     pub label_routes: Vec<LabelRouteChange>,
     /// How the service is updated after the change. See [`crate::Service::rules`].
     #[serde(default, with = "Added::<9, 226>")]
-    pub rules: Option<crate::route_defaults::Rules>,
+    pub rules: Option<crate::spec::route_defaults::Rules>,
     /// What is done about a new task for which no node has the memory.
     #[serde(default, with = "Added::<10, 421>")]
     pub shortage: Option<String>,
@@ -142,13 +142,13 @@ impl NodeLoss {
     }
 }
 
-/// What would be left of a volume without its holder.
+/// What would be left of a volume without its primary node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostVolume {
     pub name: String,
     /// The node and the time of the youngest whole copy, among the nodes that answer.
     pub copy: Option<(String, Timestamp)>,
-    /// The node to which the leader would fail over by itself.
+    /// The node to which the leader would fail over automatically.
     pub failover_to: Option<String>,
     /// When the last backup was finished.
     pub backup_at: Option<Timestamp>,

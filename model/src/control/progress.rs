@@ -2,10 +2,10 @@
 
 use super::plan::ServicePlan;
 use crate::codec::Added;
-use crate::ingress::TaskCounters;
+use crate::route::proxy::TaskCounters;
+use crate::route::traffic_poll::Score;
 use crate::secret::{OnChange, SecretKind};
 use crate::stack::{Member, Reversal, StackVersion};
-use crate::survey::Score;
 use crate::{ContainerId, NodeId, TaskId, TaskState, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub struct ServiceProgress {
     /// How the canary does, while there is one.
     #[serde(default, with = "Added::<9, 860>")]
     pub canary_health: Option<CanaryHealth>,
-    /// The score of the requests so far, if it suggests that a release that is still being judged
+    /// The score of the requests so far, if it suggests that a release that is still being analysed
     /// is faulty.
     #[serde(default, with = "Added::<10, 881>")]
     pub doubt: Option<Score>,
@@ -44,7 +44,7 @@ pub struct ServiceProgress {
 /// What the leader advises a user who has to decide about a canary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CanaryHealth {
-    /// The canary is not ready, or has answered too few requests to be judged.
+    /// The canary is not ready, or has answered too few requests to be analysed.
     Unproven,
     /// The canary has answered enough requests, and no worse than the stable version.
     Well,
@@ -68,7 +68,7 @@ pub struct VersionProgress {
     pub traffic: TaskCounters,
 }
 
-/// The verdict of a [`ServiceProgress`].
+/// The result of a [`ServiceProgress`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Phase {
     #[default]
@@ -134,13 +134,14 @@ pub struct CanaryView {
 
 /// Which version a service runs, relative to its stack's newest deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VersionStanding {
+#[serde(rename = "VersionStanding")]
+pub struct VersionStatus {
     pub runs: Running,
     /// Why the service runs that version, in words for the user. It may be empty.
     pub note: String,
 }
 
-/// The version in a [`VersionStanding`].
+/// The version in a [`VersionStatus`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Running {
     /// The deployment had nothing to change.
@@ -169,7 +170,7 @@ pub struct MemberView {
     pub progress: Option<ServiceProgress>,
     /// Only if the deployment has failed, goes back, or has a canary.
     #[serde(default, with = "Added::<9, 250>")]
-    pub standing: Option<VersionStanding>,
+    pub standing: Option<VersionStatus>,
     /// The names of all services in its `depends_on`.
     #[serde(default, with = "Added::<9, 850>")]
     pub depends_on: Vec<String>,

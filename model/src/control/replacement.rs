@@ -14,7 +14,7 @@ pub struct Replacement {
     pub pins: Vec<Pin>,
     /// Other data on the node, and the DNS records that lead to it, in words for the user.
     pub notes: Vec<String>,
-    /// Why the replacement needs `force`, with the ways out.
+    /// Why the replacement needs `force`, with the alternatives.
     pub refusal: Option<String>,
 }
 

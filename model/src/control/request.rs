@@ -15,19 +15,19 @@ use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView
 use crate::access::{
     CredentialDigest, Grant, GrantChange, IdentityKind, IdentityView, NewCredential,
 };
-use crate::alert::{Receiver, ReceiverSpec, Silence, SilenceSpec};
-use crate::certificate::{AcmeSettings, Certificate, Issuers, KeyKind};
+use crate::cluster::node::NodeSpec;
 use crate::codec::Added;
-use crate::entrance::{EntranceChange, EntranceView, LeaveProgress};
-use crate::error::ReportedError;
-use crate::id::{CredentialId, IdentityId, ReceiverId, SilenceId};
+use crate::ingress::certificate::{AcmeSettings, Certificate, Issuers, KeyKind};
+use crate::ingress::{IngressNodesChange, IngressNodesView, LeaveProgress};
+use crate::monitoring::alert::{Receiver, ReceiverSpec, Silence, SilenceSpec};
 use crate::network::{Attachment, AttachmentRequest, NetworkSpec};
-use crate::node::NodeSpec;
-use crate::redacted::Redacted;
-use crate::release::Release;
+use crate::primitives::error::ReportedError;
+use crate::primitives::id::{CredentialId, IdentityId, ReceiverId, SilenceId};
+use crate::primitives::redacted::Redacted;
 use crate::secret::{SecretKind, SecretSpec};
+use crate::stack::release::Release;
 use crate::stack::{DeployOptions, Item};
-use crate::storage::checks::CheckVerdict;
+use crate::storage::checks::CheckOutcome;
 use crate::storage::policy::ClusterBackupPolicy;
 use crate::storage::status::{BackupChoice, MadeBackup};
 use crate::volume::credentials::Credentials;
@@ -119,7 +119,7 @@ requests! {
         /// Uses of tokens that are rotated.
         token_uses: Option<u64>,
         rotate_unlock_key: bool,
-        /// The user's own authority, to rotate to.
+        /// The user's own CA, to rotate to.
         signing_ca: Option<crate::cluster::RootCa>,
         /// The user has received this key.
         received_unlock_key: Option<crate::cluster::UnlockKey>,
@@ -175,7 +175,7 @@ requests! {
         service_id: Option<ServiceId>,
         /// Only on this node.
         node_id: Option<NodeId>,
-        /// Whether [one-off tasks](crate::one_off) are listed too.
+        /// Whether [one-off tasks](crate::task::one_off) are listed too.
         #[serde(default, with = "Added::<9, 322>")]
         with_one_offs: bool,
     } -> Vec<Task>;
@@ -195,12 +195,13 @@ requests! {
         id: OperationId,
         source: DataSource,
         /// `None`: the leader chooses. That is the node of the best copy for a failover, another
-        /// node that fits for a move, and otherwise the holder if it answers.
+        /// node that fits for a move, and otherwise the primary node if it answers.
         target: Option<NodeId>,
-        /// The operator's word that the holder is switched off, which is needed while it is silent.
+        /// The operator confirms that the primary node is switched off, which is required while it
+        /// is unreachable.
         holder_is_off: bool,
-        /// The operator accepts that the volumes of a task are not of one instant afterwards, and
-        /// that a disk has newer data.
+        /// The operator accepts that the volumes of a task may not be crash-consistent with each
+        /// other afterwards, and that a disk has newer data.
         #[serde(default, with = "Added::<9, 3>")]
         force: bool,
     } -> ();
@@ -330,7 +331,7 @@ requests! {
         /// The end of the logs of the builds that have made the images.
         #[serde(default, with = "Added::<9, 302>")]
         build_log: Option<Redacted<String>>,
-        /// The dialect in which the file was read.
+        /// The compatibility mode (`dialect`) in which the file was read.
         #[serde(default, with = "crate::codec::Setting::<10, 11>")]
         dialect: crate::stack::Dialect,
         /// Each new volume gets the newest backup that has its name, or its snapshot whose id
@@ -340,8 +341,8 @@ requests! {
         /// The lists of backups that earlier answers to this request have asked for.
         #[serde(default, with = "Added::<10, 364>")]
         lists: crate::volume::earlier::EarlierLists,
-        /// The paths that are project files although the file does not say so. What tasks have
-        /// written to them is not replaced.
+        /// The paths that are uploaded bind mounts although the file does not say so. What tasks
+        /// have written to them is not replaced.
         #[serde(default, with = "Added::<10, 200>")]
         guessed_paths: Vec<String>,
         /// The services that a rollback neither changes nor prunes.
@@ -349,7 +350,7 @@ requests! {
         spared: Vec<String>,
         /// `None` leaves the stored variables as they are.
         #[serde(default, with = "crate::codec::Setting::<10, 520>")]
-        variables: Option<Box<crate::variables::TakenVariables>>,
+        variables: Option<Box<crate::stack::variables::TakenVariables>>,
         /// The losses that the user accepts, by kind and service. `None`: the client can't ask, so
         /// only the losses that 0.3.0 refuses are refused.
         #[serde(default, with = "Added::<11, 162>")]
@@ -380,7 +381,7 @@ requests! {
     RemoveStack(String) -> ();
     /// The certificates of routes, without their keys.
     ListCertificates -> Vec<Certificate>;
-    /// The settings of certificates and the local authority, without keys.
+    /// The settings of certificates and the local CA, without keys.
     GetIssuers -> Issuers;
     /// Replaces the settings of certificates.
     SetAcmeSettings(Box<AcmeSettings>) -> ();
@@ -390,7 +391,7 @@ requests! {
     ListRoutes {
         host: Option<crate::route::Host>,
     } -> Vec<RouteView>;
-    /// Lets one node join within ten minutes. The cluster's two standing tokens stay as they are.
+    /// Lets one node join within ten minutes. The cluster's two permanent tokens stay as they are.
     CreateJoinToken {
         role: crate::NodeRole,
         /// Made by the caller, so that a repeated request makes one token.
@@ -489,10 +490,11 @@ requests! {
         until: Option<Timestamp>,
         /// `None`: the leader chooses.
         node_id: Option<NodeId>,
-        /// The operator's word that the holders are switched off, which is needed while they are
-        /// silent.
+        /// The operator confirms that the primary nodes are switched off, which is required while
+        /// they are unreachable.
         holder_is_off: bool,
-        /// The operator accepts that the volumes of a task are not of one instant afterwards.
+        /// The operator accepts that the volumes of a task may not be crash-consistent with each
+        /// other afterwards.
         force: bool,
         /// The lists of backups that earlier answers to this request have asked for.
         lists: Vec<BackupList>,
@@ -500,10 +502,11 @@ requests! {
         /// ended after this time.
         listed_at: Timestamp,
     } -> RestoreAnswer;
-    /// Rehearse the newest backup of a volume now. The caller follows that in the volume's status.
+    /// Run a restore test of the newest backup of a volume now. The caller follows that in the
+    /// volume's status.
     RehearseVolume {
         volume_id: VolumeId,
-        /// The caller chooses the id, so that a repeated request makes one rehearsal.
+        /// The caller chooses the id, so that a repeated request makes one restore test.
         id: OperationId,
     } -> ();
     /// Makes data on a node's disk the volume's. The caller follows that in the volume's status.
@@ -513,7 +516,7 @@ requests! {
         name: String,
         /// The caller chooses the id, so that a repeated request starts one operation.
         id: OperationId,
-        /// `None`: the one node that has set this data aside, or else the holder.
+        /// `None`: the one node that has retained this data, or else the primary node.
         node_id: Option<NodeId>,
         data: crate::storage::found::LocalData,
         /// As in [`ReplaceVolumeData`].
@@ -521,8 +524,8 @@ requests! {
         /// As in [`ReplaceVolumeData`].
         force: bool,
     } -> ();
-    /// The operator confirms that this silent node is switched off, so that no volume waits for the
-    /// node to report the stamps on its disk.
+    /// The operator confirms that this unreachable node is switched off, so that no volume waits
+    /// for the node to report the generation markers on its disk.
     DeclareNodeOff(NodeId) -> ();
     /// Check the repository of a volume now. The caller follows that in the volume's status.
     CheckRepository {
@@ -530,17 +533,17 @@ requests! {
         /// The caller chooses the id, so that a repeated request makes one check.
         id: OperationId,
     } -> ();
-    /// Make a check of the cluster's repository and a rehearsal of its backup due now. The leader's
-    /// daemon makes them.
+    /// Make a check of the cluster's repository and a restore test of its backup due now. The
+    /// leader's daemon makes them.
     CheckClusterBackup(OperationId) -> ();
     /// The leader's daemon says how a check of the cluster's repository has ended.
     EndClusterCheck {
         id: OperationId,
         /// The repository that was checked.
         location: String,
-        outcome: Result<CheckVerdict, ReportedError>,
+        outcome: Result<CheckOutcome, ReportedError>,
     } -> ();
-    /// The leader's daemon says how a rehearsal of the cluster's backup has ended.
+    /// The leader's daemon says how a restore test of the cluster's backup has ended.
     EndClusterRehearsal {
         id: OperationId,
         /// The repository that was read.
@@ -560,8 +563,8 @@ requests! {
     /// What Traefik's labels would open and keep closed with these settings, once reviewed. Nothing
     /// is written.
     PlanLabelRoutes {
-        settings: Box<crate::traefik::TraefikSettings>,
-    } -> Vec<crate::traefik::LabelRoute>;
+        settings: Box<crate::route::traefik::TraefikSettings>,
+    } -> Vec<crate::route::traefik::LabelRoute>;
     /// Whether a change may be made, and what the user should know about it. Nothing is written.
     ReviewChange {
         change: PlannedChange,
@@ -571,7 +574,7 @@ requests! {
     /// The volumes that must be moved off this node before it is drained, because replicas are
     /// bound to them.
     ListHeldVolumes(NodeId) -> Vec<Volume>;
-    /// Makes a [one-off task](crate::one_off) of a service.
+    /// Makes a [one-off task](crate::task::one_off) of a service.
     CreateOneOff {
         /// The caller chooses the id, so that a repeated request makes one task.
         id: TaskId,
@@ -580,7 +583,7 @@ requests! {
         slot: Option<u64>,
         /// `None`: the leader chooses.
         node_id: Option<NodeId>,
-        spec: Box<crate::one_off::OneOffSpec>,
+        spec: Box<crate::task::one_off::OneOffSpec>,
     } -> ();
     /// Stops a one-off task, and forgets it. One that is gone already is no error.
     RemoveOneOff(TaskId) -> ();
@@ -589,8 +592,8 @@ requests! {
     /// Has the unfinished deployment of the stack with this name go back.
     AbortStack(String) -> ();
     /// The ingress nodes, and which of them are in service.
-    GetEntrance -> EntranceView;
-    ChangeEntrance(Box<EntranceChange>) -> ();
+    GetEntrance -> IngressNodesView;
+    ChangeEntrance(Box<IngressNodesChange>) -> ();
     /// Takes a node out of service. The caller repeats the request until the node may go.
     LeaveEntrance {
         node_id: NodeId,
@@ -601,7 +604,7 @@ requests! {
     /// stop.
     LeaveForShutdown -> LeaveProgress;
     /// The names of the routes, with their DNS records.
-    GetDnsRecords -> crate::dns_name::RecordsView;
+    GetDnsRecords -> crate::ingress::dns_name::RecordsView;
     /// Has the leader replace the addresses or the alias of a name with the cluster's records.
     AdoptDnsName(crate::route::Host) -> ();
     /// Says what data this node holds, and what becomes of it if another machine takes its place.
@@ -609,9 +612,9 @@ requests! {
     /// For which platforms each of these images is built, and where, if the calling node leads the
     /// builds.
     PlanBuilds(Vec<WantedBuild>) -> Vec<BuildPlan>;
-    ChangeAudit(crate::audit::AuditChange) -> ();
+    ChangeAudit(crate::cluster::audit::AuditChange) -> ();
     /// The daemon of a manager says that it has audit records, and what trouble it has with them.
-    ReportAudit(Option<crate::audit::AuditTrouble>) -> ();
+    ReportAudit(Option<crate::cluster::audit::AuditTrouble>) -> ();
     /// All identities, without the digests of their credentials.
     ListIdentities -> Vec<IdentityView>;
     CreateIdentity {
@@ -684,7 +687,7 @@ requests! {
     /// Changes what some stacks are allowed, and returns what the admin should know about that.
     ChangeAllowance {
         stacks: crate::access::StackPattern,
-        /// The entries to add to the allowance. Each replaces an existing entry about the same
+        /// The entries to add to the exception. Each replaces an existing entry about the same
         /// thing.
         allow: Vec<crate::access::allowance::Allowed>,
         disallow: Vec<crate::access::allowance::Allowed>,
@@ -695,7 +698,7 @@ requests! {
     GetLoginProviders -> Vec<crate::access::oidc::Provider>;
     AddProvider {
         /// The caller chooses the id, so that a repeated request adds only one provider.
-        id: crate::id::ProviderId,
+        id: crate::primitives::id::ProviderId,
         spec: Box<crate::access::oidc::ProviderSpec>,
         /// A provider with this name, issuer and purpose gets the other settings, and keeps its
         /// users.
@@ -726,9 +729,9 @@ requests! {
     /// What the next version of the stack with this name builds on.
     GetStackBasis(String) -> crate::stack::StackBasis;
     /// The variables of the stack with this name.
-    GetVariables(String) -> crate::variables::VariablesView;
+    GetVariables(String) -> crate::stack::variables::VariablesView;
     /// Returns what the user should know about the edit.
-    EditVariables(crate::variables::VariableEdit) -> Vec<String>;
+    EditVariables(crate::stack::variables::VariableEdit) -> Vec<String>;
     /// The names of the stack's secrets whose data has other fingerprints than these.
     CompareSecrets {
         stack: String,

@@ -10,15 +10,15 @@ use super::review::Review;
 use super::view::{Explanation, NetworkView, NodeNetworkView, NodeView, RouteView, ServiceView};
 use crate::access::IdentityView;
 use crate::access::allowance::Allowance;
-use crate::alert::{Receiver, Silence};
-use crate::certificate::{Certificate, Issuers};
 use crate::cluster::RootRotation;
 use crate::codec;
-use crate::dns_name::RecordsView;
-use crate::entrance::{EntranceView, LeaveProgress};
+use crate::ingress::certificate::{Certificate, Issuers};
+use crate::ingress::dns_name::RecordsView;
+use crate::ingress::{IngressNodesView, LeaveProgress};
+use crate::monitoring::alert::{Receiver, Silence};
+use crate::route::traefik::LabelRoute;
 use crate::rpc::{ErrorCode, RpcError};
 use crate::stack::{Item, StackBasis};
-use crate::traefik::LabelRoute;
 use crate::volume::credentials::Credentials;
 use crate::volume::restore::RestoreAnswer;
 use crate::{Attachment, Cluster, NetworkId, Secret, SecretId, ServiceId, Task, Volume};
@@ -87,7 +87,7 @@ pub enum ControlResponse {
     /// Part of a list of what Traefik's labels open.
     LabelRoutes(Vec<LabelRoute>),
     Review(Box<Review>),
-    Entrance(Box<EntranceView>),
+    Entrance(Box<IngressNodesView>),
     LeaveProgress(LeaveProgress),
     DnsRecords(Box<RecordsView>),
     Replacement(Box<Replacement>),
@@ -97,7 +97,7 @@ pub enum ControlResponse {
     /// Part of a list of identities.
     Identities(Vec<IdentityView>),
     AccessPort(Box<crate::access::port::PortView>),
-    /// Part of a list of allowances.
+    /// Part of a list of exceptions.
     Allowances(Vec<Allowance>),
     /// Part of a list of providers of OpenID Connect.
     Providers(Vec<crate::access::oidc::Provider>),
@@ -109,7 +109,7 @@ pub enum ControlResponse {
     /// Part of a list of stacks.
     Stacks(Vec<StackSummary>),
     StackBasis(Box<StackBasis>),
-    Variables(Box<crate::variables::VariablesView>),
+    Variables(Box<crate::stack::variables::VariablesView>),
 }
 
 /// A value that answers a request.
@@ -204,7 +204,7 @@ impl Response for Cluster {
     fn into_frames(mut self) -> Vec<ControlResponse> {
         self.root_ca.key_der.0.clear();
         self.access_port = self.access_port.map(crate::access::port::AccessPort::without_key);
-        self.audit = crate::audit::AuditSettings::default();
+        self.audit = crate::cluster::audit::AuditSettings::default();
         if let Some(RootRotation::Announcing(other) | RootRotation::Retiring(other)) =
             &mut self.root_rotation
         {
@@ -239,10 +239,10 @@ response!(NodeLoss(Box<NodeLoss>));
 response!(Progress(Box<ServiceProgress>));
 response!(Stack(Box<StackView>));
 response!(StackBasis(Box<StackBasis>));
-response!(Variables(Box<crate::variables::VariablesView>));
+response!(Variables(Box<crate::stack::variables::VariablesView>));
 response!(Deployed(Box<Deployed>));
 response!(Review(Box<Review>));
-response!(Entrance(Box<EntranceView>));
+response!(Entrance(Box<IngressNodesView>));
 response!(LeaveProgress(LeaveProgress));
 response!(DnsRecords(Box<RecordsView>));
 response!(Replacement(Box<Replacement>));

@@ -1,8 +1,8 @@
-//! Changes that the leader judges before they are made, and its verdict.
+//! Changes that the leader reviews before they are made, and the result of that review.
 
 use crate::codec::Added;
+use crate::route::traefik::TraefikSettings;
 use crate::stack::Item;
-use crate::traefik::TraefikSettings;
 use crate::volume::VolumePolicy;
 use crate::{NodeId, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -35,10 +35,10 @@ pub enum PlannedChange {
     },
 }
 
-/// The verdict on a [`PlannedChange`].
+/// The result of reviewing a [`PlannedChange`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Review {
-    /// Why the change must not be made without `force`, with the ways out.
+    /// Why the change must not be made without `force`, with the alternatives.
     pub refusal: Option<String>,
     /// What the user should know if the change is made.
     pub warnings: Vec<String>,

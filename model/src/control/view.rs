@@ -1,11 +1,11 @@
 //! Stored objects together with what the leader derives from them.
 
-use crate::certificate::Certificate;
 use crate::codec::Added;
-use crate::ingress::TaskCounters;
-use crate::netstate::NetEndpoint;
+use crate::ingress::certificate::Certificate;
+use crate::messages::netstate::NetEndpoint;
 use crate::network::{AddressLease, MeshAddress, Network, ServiceVip, WireGuardDescription};
 use crate::route::RouteSpec;
+use crate::route::proxy::TaskCounters;
 use crate::task::Refusal;
 use crate::{Node, NodeId, Service, ServiceId, TaskId, Version};
 use serde::{Deserialize, Serialize};
@@ -16,7 +16,7 @@ pub struct NetworkView {
     pub network: Network,
     /// Blocks by node.
     pub leases: Vec<AddressLease>,
-    /// Services with their virtual addresses in it.
+    /// Services with their virtual IPs in it.
     pub services: Vec<(ServiceId, String, Option<ServiceVip>)>,
     /// Tasks and containers in it.
     pub endpoints: Vec<NetEndpoint>,
@@ -121,14 +121,14 @@ pub struct RouteView {
     pub state: RouteState,
 }
 
-/// What a visitor of a route meets.
+/// What a client of a route experiences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum RouteState {
     /// The leader's version is too old to tell.
     #[default]
     Unknown,
     Serving,
-    /// It serves, but has a problem that some visitors may meet.
+    /// It serves, but has a problem that some clients may notice.
     Impaired,
     /// Browsers refuse it, because its certificate is missing or has expired.
     NoCertificate,

@@ -1,7 +1,7 @@
 //! The watch: a stream of the objects that change.
 
 use super::view::{NodeView, ServiceView};
-use crate::object::ObjectKey;
+use crate::store::object::ObjectKey;
 use crate::{Network, NetworkId, Secret, ServiceId, Task, Version, Volume};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,10 +1,10 @@
-//! The checks of a repository, and the rehearsals of the cluster's own backup.
+//! The checks of a repository, and the restore tests of the cluster's own backup.
 
-use super::ledger::Inventory;
+use super::catalog::Inventory;
 use super::policy::{CHECK_EVERY_DEFAULT, CLUSTER_VERIFY_EVERY_DEFAULT};
 use crate::codec::Added;
-use crate::error::ReportedError;
-use crate::id::BootId;
+use crate::primitives::error::ReportedError;
+use crate::primitives::id::BootId;
 use crate::{NodeId, OperationId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -23,16 +23,17 @@ pub struct Checks {
     pub began_at: Timestamp,
     /// The check that is due or running.
     pub wanted: Option<OperationId>,
-    /// The last check that has come to a verdict.
+    /// The last check that has produced a result.
     pub last: Option<CheckRecord>,
-    /// A check after `last` that has failed before it came to a verdict.
+    /// A check after `last` that has failed before it produced a result.
     pub last_failure: Option<Attempt>,
     #[serde(default, with = "Added::<10, 315>")]
     pub after_boot: Option<Box<BootCheck>>,
 }
 
-/// The check that follows each boot of a volume's holder, whose disk may have been put back. It
-/// only compares the repository with the ledger, and comes to no verdict about damage.
+/// The check that follows each boot of a volume's primary node, whose disk may have been reverted
+/// to a snapshot. It only compares the repository with the backup catalog, and does not check for
+/// damage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BootCheck {
     pub node_id: NodeId,
@@ -43,23 +44,25 @@ pub struct BootCheck {
     pub attempt: Option<(OperationId, Timestamp)>,
 }
 
-/// A check that has come to a verdict.
+/// A check that has produced a result.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckRecord {
     pub id: OperationId,
     pub at: Timestamp,
-    pub verdict: CheckVerdict,
+    #[serde(rename = "verdict")]
+    pub result: CheckOutcome,
 }
 
 /// What a node has found in a repository.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CheckVerdict {
+#[serde(rename = "CheckVerdict")]
+pub struct CheckOutcome {
     /// The share of the data that it has read.
     pub share: Share,
     /// What restic says about the damage. `None`: it has found none.
     pub damage: Option<String>,
-    /// How the repository compares with the ledger. The leader moves this inventory into the
-    /// ledger.
+    /// How the repository compares with the backup catalog. The leader moves this inventory into
+    /// the catalog.
     #[serde(default, with = "Added::<10, 312>")]
     pub inventory: Option<Box<Inventory>>,
 }
@@ -73,7 +76,7 @@ pub struct Share {
     pub of: u16,
 }
 
-/// A check or a rehearsal that has not worked.
+/// A check or a restore test that has not worked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
     pub id: OperationId,
@@ -81,32 +84,34 @@ pub struct Attempt {
     pub reason: String,
 }
 
-/// The rehearsals of a restore of the cluster's state.
+/// The restore tests of the cluster's state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct StateRehearsals {
-    /// The rehearsal that the user has asked for.
+#[serde(rename = "StateRehearsals")]
+pub struct StateRestoreTests {
+    /// The restore test that the user has asked for.
     pub wanted: Option<OperationId>,
     /// When a backup was last read back and found sound.
     pub proved_at: Option<Timestamp>,
-    /// A rehearsal after `proved_at` that has failed.
+    /// A restore test after `proved_at` that has failed.
     pub last_failure: Option<Attempt>,
 }
 
 impl Share {
-    /// The most parts into which restic can divide a repository's data for a check.
+    /// The maximum number of parts into which restic can divide a repository's data for a check.
     pub const PARTS_MAX: u16 = 256;
     const PARTS_MIN: u16 = 20;
-    /// The most packs that one check should read. A pack has about 16 MiB, so this is about 1 GiB.
+    /// The maximum number of packs that one check should read. A pack has about 16 MiB, so this is
+    /// about 1 GiB.
     const PACKS_MAX: usize = 64;
 
     /// The share to read in a repository with this many packs. If the `last` check found damage,
-    /// its share is read again, because no other share can show that the damage is mended.
-    pub fn after(last: Option<&CheckVerdict>, packs: usize) -> Self {
+    /// its share is read again, because no other share can show that the damage is repaired.
+    pub fn after(last: Option<&CheckOutcome>, packs: usize) -> Self {
         let parts = u16::try_from(packs.div_ceil(Self::PACKS_MAX)).unwrap_or(u16::MAX);
         let of = parts.clamp(Self::PARTS_MIN, Self::PARTS_MAX);
         match last {
-            Some(CheckVerdict { share, damage: Some(_), .. }) => *share,
-            Some(CheckVerdict { share, damage: None, .. }) => {
+            Some(CheckOutcome { share, damage: Some(_), .. }) => *share,
+            Some(CheckOutcome { share, damage: None, .. }) => {
                 Self { number: share.number % of + 1, of }
             }
             None => Self { number: 1, of },
@@ -122,9 +127,9 @@ impl Share {
 }
 
 impl Checks {
-    /// What the last verdict says about damage.
+    /// What the last result says about damage.
     pub fn damage(&self) -> Option<&str> {
-        self.last.as_ref()?.verdict.damage.as_deref()
+        self.last.as_ref()?.result.damage.as_deref()
     }
 
     /// When the next check is due, if they are made this often. `None`: they are turned off.
@@ -142,7 +147,7 @@ impl Checks {
         self.last_failure.as_ref().filter(|_| is_overdue)
     }
 
-    /// Whether `id` is the wanted check, the last check with a verdict, or the last failed one.
+    /// Whether `id` is the wanted check, the last check with a result, or the last failed one.
     pub fn knows(&self, id: OperationId) -> bool {
         let last = self.last.as_ref().map(|record| record.id);
         let failed = self.last_failure.as_ref().map(|attempt| attempt.id);
@@ -159,7 +164,7 @@ impl Checks {
     pub fn end(
         &mut self,
         id: OperationId,
-        outcome: Result<CheckVerdict, ReportedError>,
+        outcome: Result<CheckOutcome, ReportedError>,
         at: Timestamp,
     ) {
         let only_compares = self.only_compares();
@@ -172,7 +177,7 @@ impl Checks {
         }
         self.last_failure = None;
         match outcome {
-            Ok(verdict) => self.last = Some(CheckRecord { id, at, verdict }),
+            Ok(result) => self.last = Some(CheckRecord { id, at, result }),
             Err(err) => self.last_failure = Some(Attempt { id, at, reason: err.message }),
         }
     }
@@ -182,15 +187,15 @@ impl Checks {
             None => after(self.began_at, every.min(HOUR), now),
             // A damaged repository is checked at least daily, so that the condition about the
             // damage ends soon after a repair.
-            Some(last) if last.verdict.damage.is_some() => after(last.at, every.min(DAY), now),
+            Some(last) if last.result.damage.is_some() => after(last.at, every.min(DAY), now),
             Some(last) => after(last.at, every, now),
         }
     }
 }
 
-impl StateRehearsals {
-    /// When the next rehearsal is due, if the last backup was finished at `backed_up_at`. `None`:
-    /// they are turned off.
+impl StateRestoreTests {
+    /// When the next restore test is due, if the last backup was finished at `backed_up_at`.
+    /// `None`: they are turned off.
     pub fn due_at(
         &self,
         every: Option<Duration>,
@@ -228,8 +233,8 @@ mod tests {
         Timestamp::from_seconds(number * 3_600)
     }
 
-    fn verdict(number: u16, damage: Option<&str>) -> CheckVerdict {
-        CheckVerdict {
+    fn result(number: u16, damage: Option<&str>) -> CheckOutcome {
+        CheckOutcome {
             share: Share { number, of: 20 },
             damage: damage.map(str::to_owned),
             inventory: None,
@@ -241,10 +246,10 @@ mod tests {
         let mut checks = Checks { began_at: hour(10), ..Checks::default() };
         assert_eq!(checks.due_at(None, hour(10)), Some(hour(11)));
         assert_eq!(checks.due_at(Some(Duration::ZERO), hour(10)), None);
-        checks.end(ID, Ok(verdict(1, None)), hour(11));
+        checks.end(ID, Ok(result(1, None)), hour(11));
         assert_eq!(checks.due_at(None, hour(11)), Some(hour(179)));
         assert_eq!(checks.due_at(None, hour(2)), Some(hour(2)));
-        checks.end(ID, Ok(verdict(2, Some("a pack is missing"))), hour(179));
+        checks.end(ID, Ok(result(2, Some("a pack is missing"))), hour(179));
         assert_eq!(checks.due_at(None, hour(179)), Some(hour(203)));
         checks.end(ID, Err(ReportedError::new("no answer")), hour(203));
         assert_eq!(checks.due_at(None, hour(203)), Some(hour(204)));
@@ -255,12 +260,9 @@ mod tests {
     #[test]
     fn shares_are_small_and_take_turns_but_a_damaged_one_is_read_again() {
         assert_eq!(Share::after(None, 3), Share { number: 1, of: 20 });
-        assert_eq!(Share::after(Some(&verdict(20, None)), 3), Share { number: 1, of: 20 });
-        assert_eq!(Share::after(Some(&verdict(20, None)), 6_400), Share { number: 21, of: 100 });
+        assert_eq!(Share::after(Some(&result(20, None)), 3), Share { number: 1, of: 20 });
+        assert_eq!(Share::after(Some(&result(20, None)), 6_400), Share { number: 21, of: 100 });
         assert_eq!(Share::after(None, usize::MAX).of, 256);
-        assert_eq!(
-            Share::after(Some(&verdict(7, Some("bad"))), 6_400),
-            Share { number: 7, of: 20 }
-        );
+        assert_eq!(Share::after(Some(&result(7, Some("bad"))), 6_400), Share { number: 7, of: 20 });
     }
 }

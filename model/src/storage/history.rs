@@ -4,13 +4,13 @@
 //! can write any tags and any time into it. So a restore compares the repository's list with this
 //! record.
 
-use super::ledger::{Ledger, Maker};
+use super::catalog::{Catalog, Maker};
 use super::listed::ListedBackup;
 use crate::codec::Added;
 use crate::{Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 
-/// The most backups in a [`BackupHistory`].
+/// The maximum number of backups in a [`BackupHistory`].
 pub const KNOWN_BACKUPS_MAX: usize = 128;
 
 /// The digits of a snapshot's id that are kept. Old versions of restic report only
@@ -54,7 +54,7 @@ pub struct Origin {
 
 /// What a snapshot is to a volume, the most trusted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SnapshotStanding {
+pub enum SnapshotStatus {
     /// The snapshot is in the volume's backup history.
     Known,
     /// The snapshot has the volume's id, and is from before the start of a partial history.
@@ -67,9 +67,9 @@ pub enum SnapshotStanding {
 
 /// A snapshot of a repository, compared with a volume's history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Judged<'a> {
+pub struct Evaluated<'a> {
     pub backup: &'a ListedBackup,
-    pub standing: SnapshotStanding,
+    pub standing: SnapshotStatus,
     /// Its index in [`BackupHistory::known`].
     pub index: Option<usize>,
     /// The snapshot's own time, unless the cluster knows that to be too late.
@@ -107,47 +107,48 @@ impl BackupHistory {
     }
 
     /// Compares snapshots with the history of the volume `id`, and keeps their order.
-    pub fn judge<'a>(&self, id: VolumeId, listed: &[&'a ListedBackup]) -> Vec<Judged<'a>> {
+    pub fn evaluate<'a>(&self, id: VolumeId, listed: &[&'a ListedBackup]) -> Vec<Evaluated<'a>> {
         let origin_id = self.origin.as_ref().and_then(|origin| origin.volume_id);
         let is_inherited =
             |backup: &ListedBackup| origin_id.is_some() && backup.volume_id == origin_id;
-        let mut judged: Vec<_> = listed.iter().map(|backup| Judged::foreign(backup)).collect();
+        let mut evaluated: Vec<_> =
+            listed.iter().map(|backup| Evaluated::foreign(backup)).collect();
         for (index, known) in self.known.iter().enumerate() {
-            let mut matches = judged.iter_mut().filter(|entry| known.is(&entry.backup.snapshot));
+            let mut matches = evaluated.iter_mut().filter(|entry| known.is(&entry.backup.snapshot));
             // Somebody can forge a snapshot with the same short id, so if several snapshots match,
             // none is trusted.
             if let (Some(entry), None) = (matches.next(), matches.next()) {
-                entry.standing = SnapshotStanding::Known;
+                entry.standing = SnapshotStatus::Known;
                 entry.index = Some(index);
                 entry.at = entry.at.min(known.at);
             }
         }
-        let first = judged.iter().find(|entry| entry.index == Some(0)).map(|entry| entry.at);
+        let first = evaluated.iter().find(|entry| entry.index == Some(0)).map(|entry| entry.at);
         let start = first.or(self.known.first().map(|known| known.at)).filter(|_| self.is_partial);
         let has_made_none = self.origin.as_ref().map(|origin| &origin.backup) == self.known.last();
-        for entry in judged.iter_mut().filter(|entry| entry.index.is_none()) {
+        for entry in evaluated.iter_mut().filter(|entry| entry.index.is_none()) {
             let is_own = entry.backup.volume_id == Some(id);
             let is_older = start.is_some_and(|start| entry.at < start);
             if is_older && (is_own || is_inherited(entry.backup)) {
-                entry.standing = SnapshotStanding::Older;
+                entry.standing = SnapshotStatus::Older;
             } else if is_own || (has_made_none && is_inherited(entry.backup)) {
-                entry.standing = SnapshotStanding::Unrecorded;
+                entry.standing = SnapshotStatus::Unrecorded;
             }
         }
-        judged
+        evaluated
     }
 }
 
-impl<'a> Judged<'a> {
-    /// Whether the backup history lacks this snapshot, but the volume's ledger counts it as the
-    /// cluster's own.
-    pub fn is_accepted_by(&self, ledger: &Ledger) -> bool {
-        self.standing == SnapshotStanding::Unrecorded
-            && self.backup.seen().is_some_and(|seen| ledger.maker_of(&seen) == Maker::ThisCluster)
+impl<'a> Evaluated<'a> {
+    /// Whether the backup history lacks this snapshot, but the volume's backup catalog counts it as
+    /// the cluster's own.
+    pub fn is_accepted_by(&self, catalog: &Catalog) -> bool {
+        self.standing == SnapshotStatus::Unrecorded
+            && self.backup.seen().is_some_and(|seen| catalog.maker_of(&seen) == Maker::ThisCluster)
     }
 
     /// A snapshot that nothing is known about.
     pub const fn foreign(backup: &'a ListedBackup) -> Self {
-        Self { backup, standing: SnapshotStanding::Foreign, index: None, at: backup.at }
+        Self { backup, standing: SnapshotStatus::Foreign, index: None, at: backup.at }
     }
 }

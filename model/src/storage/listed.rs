@@ -1,6 +1,6 @@
 //! An entry of a repository's list of backups.
 
-use super::ledger::{Caveat, Seen, ShortId};
+use super::catalog::{Caveat, Seen, ShortId};
 use crate::codec::Added;
 use crate::{OperationId, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ pub struct ListedBackup {
     /// The names of the other volumes of its group at that time.
     #[serde(default, with = "Added::<9, 42>")]
     pub with: Vec<String>,
-    /// All snapshots that have this same id are of one instant.
+    /// All snapshots that have this same id were captured at the same instant.
     #[serde(default, with = "Added::<9, 43>")]
     pub instant: Option<OperationId>,
     #[serde(default, with = "Added::<10, 313>")]
@@ -29,7 +29,7 @@ pub struct ListedBackup {
 }
 
 impl ListedBackup {
-    /// What a ledger needs to judge it.
+    /// What a backup catalog needs to classify it.
     pub fn seen(&self) -> Option<Seen> {
         let Self { at, backup_id, caveat, .. } = *self;
         Some(Seen { snapshot: ShortId::of(&self.snapshot)?, at, backup_id, caveat })

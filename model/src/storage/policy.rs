@@ -2,7 +2,7 @@
 
 use crate::Timestamp;
 use crate::codec::Setting;
-use crate::schedule::Schedule;
+use crate::primitives::schedule::Schedule;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -53,7 +53,8 @@ pub enum Protection {
     /// [`BackupPolicy::schedule`]
     Schedule,
     /// [`BackupPolicy::verify`]
-    Rehearsals,
+    #[serde(rename = "Rehearsals")]
+    RestoreTests,
     Copies,
     /// [`CopyPolicy::failover_within`]
     Failover,
@@ -94,7 +95,7 @@ impl Protection {
     pub const ALL: &[Self] = &[
         Self::Backups,
         Self::Schedule,
-        Self::Rehearsals,
+        Self::RestoreTests,
         Self::Copies,
         Self::Failover,
         Self::Apart,
@@ -108,7 +109,7 @@ impl Protection {
             Self::Schedule => {
                 policy.backup.as_ref().is_some_and(|backup| backup.schedule.is_some())
             }
-            Self::Rehearsals => {
+            Self::RestoreTests => {
                 policy.backup.as_ref().is_some_and(|backup| backup.verify.is_some())
             }
             Self::Copies => policy.copies.is_some(),
@@ -130,7 +131,7 @@ impl Protection {
                     backup.schedule = from.backup.as_ref().and_then(|from| from.schedule.clone());
                 }
             }
-            Self::Rehearsals => {
+            Self::RestoreTests => {
                 if let Some(backup) = &mut to.backup {
                     backup.verify = from.backup.as_ref().and_then(|from| from.verify.clone());
                     backup.verify_every = from.backup.as_ref().and_then(|from| from.verify_every);
@@ -195,7 +196,7 @@ pub struct BackupPolicy {
     /// mounts the volume.
     #[serde(default, with = "Setting::<9, 48>")]
     pub verify: Option<String>,
-    /// The time between two rehearsals with the `verify` command. `None`: a day.
+    /// The time between two restore tests with the `verify` command. `None`: a day.
     #[serde(default, with = "Setting::<9, 49>")]
     pub verify_every: Option<Duration>,
     /// The time between two checks of the repository. Zero: only on request.
@@ -218,7 +219,7 @@ pub struct ClusterBackupPolicy {
     /// The time between two checks of the repository. Zero: only on request.
     #[serde(default, with = "Setting::<9, 23>")]
     pub check_every: Option<Duration>,
-    /// The time between two rehearsals of a restore. Zero: only on request.
+    /// The time between two restore tests. Zero: only on request.
     #[serde(default, with = "Setting::<9, 24>")]
     pub verify_every: Option<Duration>,
 }
@@ -264,16 +265,16 @@ impl RetentionTerms {
 /// Standby copies on other nodes, made of btrfs snapshots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyPolicy {
-    /// The number of copies in addition to the holder's own data, from 1 to [`COPIES_MAX`].
+    /// The number of copies in addition to the primary node's own data, from 1 to [`COPIES_MAX`].
     pub count: u8,
     /// The time between two snapshots.
     pub every: Duration,
     /// The data that a btrfs image must hold, on nodes whose data root is not btrfs. Without it
     /// such nodes can't have the volume.
     pub size_bytes: Option<u64>,
-    /// The most that the holder sends for this volume, to all copies together.
+    /// The most that the primary node sends for this volume, to all copies together.
     pub bytes_per_second_max: Option<u64>,
-    /// The leader fails over by itself to a copy that is at most this old. The volume's tasks are
-    /// then fenced.
+    /// The leader fails over automatically to a copy that is at most this old. The volume's tasks
+    /// are then fenced.
     pub failover_within: Option<Duration>,
 }

@@ -1,13 +1,13 @@
 //! What is known about a volume's data, and what is being done to it.
 
-use super::checks::{CheckVerdict, Checks};
+use super::catalog::{Catalog, Inventory};
+use super::checks::{CheckOutcome, Checks};
 use super::found::{Doubt, LocalData};
 use super::history::{BackupHistory, KnownBackup};
-use super::ledger::{Inventory, Ledger};
 use super::policy::{Repository, RetentionTerms};
-use super::rehearsal::Rehearsals;
+use super::restore_test::RestoreTests;
 use crate::codec::{Added, Setting};
-use crate::error::ReportedError;
+use crate::primitives::error::ReportedError;
 use crate::{NodeId, OperationId, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use std::time::Duration;
 /// The observed state of a volume. All times are by the leader's clock.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VolumeStatus {
-    /// The disk space that the data took when the holder last measured it.
+    /// The disk space that the data took when the primary node last measured it.
     pub size_bytes: Option<u64>,
     pub layout: Layout,
     /// The nodes that the leader has chosen for standby copies.
@@ -29,9 +29,9 @@ pub struct VolumeStatus {
     /// fails that had no data to go back to: the first restore of a new volume, or one that
     /// replaced an unfinished switch.
     pub awaits_data: bool,
-    /// The holder has acknowledged, in this epoch, that it fences every task of the volume. Only
-    /// then may the leader fail over by itself. Users see [`Self::failover_verdict`], which also
-    /// asks for all else that a failover needs.
+    /// The primary node has acknowledged, in this epoch, that it fences every task of the volume.
+    /// Only then may the leader fail over automatically. Users see [`Self::failover_outcome`],
+    /// which also asks for all else that a failover needs.
     pub is_failover_armed: bool,
     pub backups: Backups,
     /// The replacement of the data that is under way. There is one at a time.
@@ -41,22 +41,25 @@ pub struct VolumeStatus {
     /// Data of earlier epochs that is still on a node.
     pub former: Vec<FormerData>,
     /// The other volumes of its group, sorted: tasks write them together with this one, so their
-    /// data is useful only as of one instant. The list stays when the services are removed.
+    /// data is useful only if it is from the same instant. The list stays when the services are
+    /// removed.
     #[serde(default, with = "Added::<9, 2>")]
     pub together: Vec<VolumeId>,
-    /// Whether the leader would fail over if the holder were lost now, or why not. It depends on
-    /// the time and on other objects, so it is never stored: a manager fills it in when it answers,
-    /// for a volume that asks for failover.
+    /// Whether the leader would fail over if the primary node were lost now, or why not. It depends
+    /// on the time and on other objects, so it is never stored: a manager fills it in when it
+    /// answers, for a volume that asks for failover.
     #[serde(default, with = "Added::<9, 4>")]
-    pub failover_verdict: Option<Result<(), ReportedError>>,
+    #[serde(rename = "failover_verdict")]
+    pub failover_outcome: Option<Result<(), ReportedError>>,
     /// The last failover, until somebody has acknowledged it.
     #[serde(default, with = "Added::<9, 5>")]
     pub unseen_failover: Option<PastFailover>,
     #[serde(default, with = "Added::<9, 46>")]
     pub history: BackupHistory,
     #[serde(default, with = "Added::<9, 47>")]
-    pub rehearsals: Rehearsals,
-    /// The holder and the standbys whose image of the volume lacks room.
+    #[serde(rename = "rehearsals")]
+    pub restore_tests: RestoreTests,
+    /// The primary node and the standbys whose image of the volume lacks free space.
     #[serde(default, with = "Added::<9, 81>")]
     pub shortages: Vec<(NodeId, Shortage)>,
     /// The record may be older than what the disks have.
@@ -78,10 +81,10 @@ pub struct VolumeStatus {
     /// A deployer may have set one of the commands of the volume's backups.
     #[serde(default, with = "Added::<9, 932>")]
     pub has_deployers_commands: bool,
-    /// The holder says that it does not have the data.
+    /// The primary node says that it does not have the data.
     #[serde(default, with = "Added::<9, 933>")]
     pub is_data_missing: bool,
-    /// For a volume that fails over by itself: the paths that its tasks bind, and so need on a
+    /// For a volume that fails over automatically: the paths that its tasks bind, and so need on a
     /// standby.
     #[serde(default, with = "Added::<9, 934>")]
     pub binds: Vec<String>,
@@ -107,18 +110,19 @@ pub struct VolumeStatus {
     pub images: Vec<String>,
 }
 
-/// A failover that has been made. What the old holder wrote after the copy is not in the volume.
+/// A failover that has been made. What the old primary node wrote after the copy is not in the
+/// volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastFailover {
     pub at: Timestamp,
-    /// The volume's holder before the failover.
+    /// The volume's primary node before the failover.
     pub from: NodeId,
     /// The time of the copy that the volume went on with. `None`: the volume is set to `apart`, had
     /// no copy, and went on empty.
     pub as_of: Option<Timestamp>,
 }
 
-/// How a node's btrfs image of a volume lacks room.
+/// How a node's btrfs image of a volume lacks free space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shortage {
     /// The btrfs image is smaller than the volume's size needs, and the disk can't spare the rest.
@@ -128,16 +132,16 @@ pub enum Shortage {
 }
 
 impl Shortage {
-    /// What is wrong with the image on this node, and the way out.
+    /// What is wrong with the image on this node, and what to do.
     pub fn describe(self, node: &str) -> String {
         match self {
             Self::TooSmall { missing_bytes } => format!(
-                "its image on `{node}` must grow by {} MiB to hold `--size` under random writes, and that disk has no room; \
+                "its image on `{node}` must grow by {} MiB to hold `--size` under random writes, and that disk lacks the free space; \
                  free some space there, or lower `--size`",
                 missing_bytes.div_ceil(1 << 20)
             ),
             Self::NearlyFull => format!(
-                "its image on `{node}` is nearly full; remove files, or raise `--size` and leave room on that disk"
+                "its image on `{node}` is nearly full; remove files, or raise `--size` and leave free space on that disk"
             ),
         }
     }
@@ -162,7 +166,7 @@ pub struct StandbyCopy {
     /// Why the copy does not advance.
     pub problem: Option<String>,
     /// The snapshots that the node has, the one of [`Self::as_of`] first. Snapshots of several
-    /// volumes are of one instant if, and only if, their ids are equal.
+    /// volumes are from the same instant if, and only if, their ids are equal.
     #[serde(default, with = "Added::<9, 6>")]
     pub snapshots: Vec<u128>,
     /// The serial of the transfer that has brought the copy.
@@ -173,8 +177,8 @@ pub struct StandbyCopy {
     pub images: Vec<String>,
 }
 
-/// The number of a transfer to one standby. The holder notes it on its disk first, so a standby
-/// can have a greater one only if that disk has gone back.
+/// The number of a transfer to one standby. The primary node notes it on its disk first, so a
+/// standby can have a greater one only if that disk was reverted to a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Serial {
     pub epoch: u64,
@@ -219,10 +223,11 @@ pub struct Backups {
     /// A backup with the volume's name that existed when the volume began empty, although nobody
     /// had chosen to start without that data.
     #[serde(default, with = "Added::<10, 368>")]
-    pub overlooked: Option<super::ledger::ShortId>,
+    pub overlooked: Option<super::catalog::ShortId>,
     /// `None` until a backup or a check has ended at feature level 10.
     #[serde(default, with = "Added::<10, 310>")]
-    pub ledger: Option<Box<Ledger>>,
+    #[serde(rename = "ledger")]
+    pub catalog: Option<Box<Catalog>>,
     /// The last backup of a volume that an admin has asked for.
     #[serde(default, with = "Added::<10, 341>")]
     pub asked_by_admin: Option<AdminsBackup>,
@@ -255,8 +260,8 @@ const COLLAPSE_FACTOR: u64 = 4;
 const COLLAPSIBLE_BYTES_MIN: u64 = 4 << 10;
 
 impl Shrinkage {
-    /// Completes "the backup …" for one of this size, with the way out. `size_bytes_min` is that of
-    /// the policy.
+    /// Completes "the backup …" for one of this size, including what to do. `size_bytes_min` is
+    /// that of the policy.
     pub fn describe(&self, size_bytes: u64, size_bytes_min: Option<u64>) -> String {
         let trouble = match size_bytes_min {
             _ if size_bytes == 0 => "is empty",
@@ -298,17 +303,17 @@ impl Backups {
         self.asked_by_admin.filter(|asked| self.wanted == Some(asked.id))
     }
 
-    /// The last attempt, if it has failed by itself and not by the user's wish.
+    /// The last attempt, if it has failed on its own, and was not cancelled by the user.
     pub fn fault(&self) -> Option<&Failure> {
         self.last_failure.as_ref().filter(|failure| self.cancelled != Some(failure.id))
     }
 
     /// Ends the backup that is wanted, which has worked.
     pub fn succeed(&mut self, mut record: BackupRecord) {
-        let ledger = self.ledger_mut();
-        ledger.note_attempt(record.id);
-        ledger.after_backup(record.made.inventory.take().map(|found| *found));
-        ledger.note(&record.made.snapshot, record.at);
+        let catalog = self.catalog_mut();
+        catalog.note_attempt(record.id);
+        catalog.after_backup(record.made.inventory.take().map(|found| *found));
+        catalog.note(&record.made.snapshot, record.at);
         if self.last_success.is_none() {
             self.checks.began_at = record.at;
         }
@@ -320,7 +325,7 @@ impl Backups {
     /// Ends the backup that is wanted without a result, and returns its id.
     pub fn abandon(&mut self) -> Option<OperationId> {
         let id = self.wanted.take()?;
-        self.ledger_mut().note_attempt(id);
+        self.catalog_mut().note_attempt(id);
         Some(id)
     }
 
@@ -328,29 +333,29 @@ impl Backups {
     pub fn end_check(
         &mut self,
         id: OperationId,
-        mut outcome: Result<CheckVerdict, ReportedError>,
+        mut outcome: Result<CheckOutcome, ReportedError>,
         at: Timestamp,
     ) {
-        if let Some(found) = outcome.as_mut().ok().and_then(|verdict| verdict.inventory.take()) {
-            self.ledger_mut().after_check(*found);
+        if let Some(found) = outcome.as_mut().ok().and_then(|result| result.inventory.take()) {
+            self.catalog_mut().after_check(*found);
         }
         self.checks.end(id, outcome, at);
     }
 
-    /// The ledger. A new one accepts all that was made before there were ledgers.
-    pub fn ledger_mut(&mut self) -> &mut Ledger {
-        self.ledger.get_or_insert_with(|| {
-            let mut ledger = Box::<Ledger>::default();
+    /// The backup catalog. A new one accepts all that was made before there were catalogs.
+    pub fn catalog_mut(&mut self) -> &mut Catalog {
+        self.catalog.get_or_insert_with(|| {
+            let mut catalog = Box::<Catalog>::default();
             let made = self.last_success.iter().map(|record| (record.id, record.at));
             let failed = self.last_failure.iter().map(|failure| (failure.id, failure.at));
             for (id, at) in made.chain(failed) {
-                ledger.note_attempt(id);
-                ledger.inventory.accepted_until = at.max(ledger.inventory.accepted_until);
+                catalog.note_attempt(id);
+                catalog.inventory.accepted_until = at.max(catalog.inventory.accepted_until);
             }
             if let Some(record) = &self.last_success {
-                ledger.note(&record.made.snapshot, record.at);
+                catalog.note(&record.made.snapshot, record.at);
             }
-            ledger
+            catalog
         })
     }
 
@@ -358,10 +363,10 @@ impl Backups {
     /// the new one may have some of them.
     pub fn change_repository(&mut self, were_made: bool, now: Timestamp) {
         if were_made || self.last_success.is_some() {
-            self.ledger_mut().start_over(now);
+            self.catalog_mut().start_over(now);
         }
-        let ledger = self.ledger.take();
-        *self = Self { handled_until: now, wanted: self.wanted, ledger, ..Self::default() };
+        let catalog = self.catalog.take();
+        *self = Self { handled_until: now, wanted: self.wanted, catalog, ..Self::default() };
     }
 }
 
@@ -386,16 +391,16 @@ pub struct MadeBackup {
     pub pause: Duration,
     /// Trouble that left the backup good, such as a failure to remove old ones.
     pub warning: Option<String>,
-    /// Why this backup is not of one instant with the backups of the other volumes of its group,
-    /// although their settings allow that.
+    /// Why this backup was not captured together with the backups of the other volumes of its
+    /// group, although their settings allow that.
     #[serde(default, with = "Added::<9, 29>")]
     pub split: Option<String>,
     /// The repository of the earlier backups was not found, so this is the first backup in a new
     /// one.
     #[serde(default, with = "Added::<9, 931>")]
     pub lacks_earlier: bool,
-    /// How the repository compares with the ledger. The leader moves this inventory into the
-    /// ledger.
+    /// How the repository compares with the backup catalog. The leader moves this inventory into
+    /// the catalog.
     #[serde(default, with = "Added::<10, 311>")]
     pub inventory: Option<Box<Inventory>>,
     /// The repository has refused to delete a file, so old backups stay in it.
@@ -403,7 +408,7 @@ pub struct MadeBackup {
     pub is_append_only: bool,
     /// With a first backup: the newest snapshot of another volume of the same name.
     #[serde(default, with = "Added::<10, 367>")]
-    pub namesake: Option<super::ledger::ShortId>,
+    pub namesake: Option<super::catalog::ShortId>,
 }
 
 impl From<&BackupRecord> for KnownBackup {
@@ -434,21 +439,21 @@ pub struct Failure {
 /// adoption.
 ///
 /// All of them *stage* the new data on the target beside whatever is there, and then *switch* to it
-/// by one entry of the log, which names the new holder and raises the epoch. Before the switch an
-/// operation can end without a trace. After it, the operation can only be finished, or be replaced
-/// by another.
+/// by one entry of the log, which names the new primary node and raises the epoch. Before the
+/// switch an operation can end without a trace. After it, the operation can only be finished, or be
+/// replaced by another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     pub id: OperationId,
     pub source: DataSource,
-    /// The holder afterwards. It may be the present one.
+    /// The primary node afterwards. It may be the present one.
     pub target: NodeId,
     pub step: Step,
     pub started_at: Timestamp,
     /// When the volume's tasks were told to stop.
     pub stopped_at: Option<Timestamp>,
-    /// The holder does not answer and its tasks were given up, by the operator's word or after
-    /// their fence.
+    /// The primary node does not answer and its tasks were given up, on the operator's confirmation
+    /// or after their fence.
     pub is_holder_off: bool,
     /// For [`DataSource::Copy`]: the snapshot that the volumes of a group have in common. `None`:
     /// the newest.
@@ -463,8 +468,8 @@ pub struct Operation {
 /// Where the data of an [`Operation`] comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataSource {
-    /// The holder's data. With the holder as the target, this converts the volume to another
-    /// [`Layout`].
+    /// The primary node's data. With the primary node as the target, this converts the volume to
+    /// another [`Layout`].
     Holder,
     /// The target's standby copy.
     Copy,
@@ -499,10 +504,10 @@ pub enum Step {
     Staging,
     /// The tasks stop. From here on no task gets the volume.
     Stopping,
-    /// No task runs. The holder sends the last difference, which is verified. Only
+    /// No task runs. The primary node sends the final incremental transfer, which is verified. Only
     /// [`DataSource::Holder`] has this step.
     Finishing,
-    /// The switch is made. The new holder puts the staged data in place.
+    /// The switch is made. The new primary node puts the staged data in place.
     Activating,
 }
 
@@ -528,12 +533,14 @@ pub struct FormerData {
     pub epoch: u64,
     pub fate: Fate,
     /// The local volume as which the node has set it aside. `None`: the node has not done so yet.
-    pub aside_as: Option<String>,
+    #[serde(rename = "aside_as")]
+    pub retained_as: Option<String>,
     /// The start of the operation that replaced it. The data of several volumes with the same time
-    /// is of one instant.
+    /// is from the same instant.
     #[serde(default, with = "Added::<9, 13>")]
     pub replaced_at: Option<Timestamp>,
-    /// The data is this snapshot of the node's standby copy, which was newer than the holder's.
+    /// The data is this snapshot of the node's standby copy, which was newer than the primary
+    /// node's.
     #[serde(default, with = "Added::<10, 291>")]
     pub copy_snapshot: Option<u128>,
 }

@@ -1,6 +1,6 @@
 //! The content of the secret that opens a repository.
 
-use crate::redacted::Redacted;
+use crate::primitives::redacted::Redacted;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -7,24 +7,24 @@ pub use crate::storage::listed::ListedBackup;
 
 use super::Volume;
 use super::credentials::Credentials;
+use crate::cluster::node::KeyDigest;
 use crate::codec::Added;
-use crate::error::ReportedError;
-use crate::node::KeyDigest;
-use crate::redacted::Redacted;
+use crate::primitives::error::ReportedError;
+use crate::primitives::redacted::Redacted;
 use crate::secret::TaskFiles;
-use crate::storage::checks::CheckVerdict;
+use crate::storage::catalog::Hold;
+use crate::storage::checks::CheckOutcome;
 use crate::storage::found::FoundData;
-use crate::storage::ledger::Hold;
 use crate::storage::policy::Repository;
-use crate::storage::rehearsal::RehearsalOutcome;
+use crate::storage::restore_test::RestoreTestOutcome;
 use crate::storage::status::{Layout, MadeBackup, Serial, Shortage};
 use crate::{NodeId, OperationId, Task, Timestamp, Version, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// All volumes that concern a node: it is their holder, has a copy or former data, or is the target
-/// of an operation.
+/// All volumes that concern a node: it is their primary node, has a copy or former data, or is the
+/// target of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeOrders {
     /// The version of the store. A node ignores orders that are older than those that it has.
@@ -38,7 +38,7 @@ pub struct VolumeOrder {
     pub volume: Volume,
     /// The other nodes that the volume names.
     pub peers: Vec<Peer>,
-    /// Only for the holder while a backup or a check is wanted.
+    /// Only for the primary node while a backup or a check is wanted.
     pub backup_credentials: Option<Credentials>,
     /// This backup may create its repository. Of those that are wanted for one location only one
     /// may, because two runs of `restic init` at once leave a repository with keys that don't open
@@ -46,20 +46,21 @@ pub struct VolumeOrder {
     pub may_create_repository: bool,
     /// Only for the target while it stages a backup.
     pub restore_credentials: Option<Credentials>,
-    /// Only for the node that rehearses a backup of the volume.
+    /// Only for the node that runs the volume's restore test.
     #[serde(default, with = "Added::<9, 44>")]
-    pub rehearsal: Option<Box<RehearsalOrder>>,
+    #[serde(rename = "rehearsal")]
+    pub restore_test: Option<Box<RestoreTestOrder>>,
     /// Every node understands a move that sends snapshots instead of files.
     #[serde(default, with = "Added::<9, 83>")]
     pub may_move_snapshots: bool,
-    /// Only for the holder while a backup is wanted: the other volumes of the group.
+    /// Only for the primary node while a backup is wanted: the other volumes of the group.
     #[serde(default, with = "Added::<9, 32>")]
     pub backup_group: Vec<GroupMember>,
     /// Only for a standby: for images that it still lacks, the credentials of their registry.
     #[serde(default, with = "Added::<10, 300>")]
     pub registry_auths: Vec<(String, Redacted<String>)>,
-    /// Why no backup may be removed. It is sent only to the holder, while a backup or a check is
-    /// wanted.
+    /// Why no backup may be removed. It is sent only to the primary node, while a backup or a check
+    /// is wanted.
     #[serde(default, with = "Added::<10, 314>")]
     pub backup_hold: Option<Hold>,
     /// The node's own [`crate::NodeDescription::moved_at`].
@@ -77,9 +78,10 @@ pub struct GroupMember {
     pub takes_part: bool,
 }
 
-/// What a node needs for a rehearsal.
+/// What a node needs for a restore test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RehearsalOrder {
+#[serde(rename = "RehearsalOrder")]
+pub struct RestoreTestOrder {
     pub id: OperationId,
     /// A shell command.
     pub command: String,
@@ -88,14 +90,16 @@ pub struct RehearsalOrder {
     pub registry_auth: Option<Redacted<String>>,
     pub files: TaskFiles,
     /// The volume itself, and then the others of its group that the task mounts.
-    pub parts: Vec<RehearsalPart>,
-    /// The room that the backups of the node's own volumes need for their temporary copies.
-    pub backup_room_bytes: u64,
+    pub parts: Vec<RestoreTestPart>,
+    /// The disk space that the backups of the node's own volumes need for their temporary copies.
+    #[serde(rename = "backup_room_bytes")]
+    pub backup_space_bytes: u64,
 }
 
-/// A volume that a rehearsal restores.
+/// A volume that a restore test restores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RehearsalPart {
+#[serde(rename = "RehearsalPart")]
+pub struct RestoreTestPart {
     pub volume: String,
     pub repository: Repository,
     pub credentials: Credentials,
@@ -119,8 +123,8 @@ pub struct Peer {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VolumeReports {
     pub reports: Vec<VolumeReport>,
-    /// All data on its disk that has a stamp or was set aside. `None`: as in the last frame that
-    /// had it.
+    /// All data on its disk that has a generation marker or was retained. `None`: as in the last
+    /// frame that had it.
     #[serde(default, with = "Added::<9, 15>")]
     pub found: Option<Vec<FoundData>>,
 }
@@ -134,7 +138,7 @@ pub struct VolumeReport {
     pub volume_id: VolumeId,
     /// The epoch of the order that this answers.
     pub epoch: u64,
-    /// From the holder, once the data of this epoch is in place. This ends
+    /// From the primary node, once the data of this epoch is in place. This ends
     /// [`super::Step::Activating`].
     pub held: Option<Held>,
     /// From a node with a standby copy: how long ago the moment of its newest whole copy was,
@@ -142,7 +146,7 @@ pub struct VolumeReport {
     pub copy_age: Option<Duration>,
     /// From a node with a standby copy: why it does not advance.
     pub copy_problem: Option<String>,
-    /// From the target of an operation. A holder that sends the data may report
+    /// From the target of an operation. A primary node that sends the data may report
     /// [`Progress::Failed`] too.
     pub operation: Option<(OperationId, Progress)>,
     /// The node's former data, by its epoch: the name of the local volume, or `None` if there is no
@@ -152,10 +156,12 @@ pub struct VolumeReport {
     /// at most.
     #[serde(default, with = "Added::<9, 8>")]
     pub copy_snapshots: Vec<u128>,
-    /// From the node that rehearses a backup, once it has removed the spare volumes again.
+    /// From the node that runs a restore test, once it has removed the spare volumes again.
     #[serde(default, with = "Added::<9, 45>")]
-    pub rehearsal: Option<(OperationId, RehearsalOutcome)>,
-    /// From the holder or a node with a standby copy: how its btrfs image of the volume lacks room.
+    #[serde(rename = "rehearsal")]
+    pub restore_test: Option<(OperationId, RestoreTestOutcome)>,
+    /// From the primary node or a node with a standby copy: how its btrfs image of the volume lacks
+    /// free space.
     #[serde(default, with = "Added::<9, 82>")]
     pub shortage: Option<Shortage>,
     /// From a node with a standby copy: the epoch in which it was made. 0.1.0 does not record that.
@@ -169,10 +175,12 @@ pub struct VolumeReport {
     #[serde(default, with = "Added::<9, 938>")]
     pub is_copy_damaged: bool,
     /// From a node with a standby copy: the serial of the transfer that has brought it. From a
-    /// holder that was put back: that of its last transfer to the standby with the newer copy.
+    /// primary node that was reverted to a snapshot: that of its last transfer to the standby with
+    /// the newer copy.
     #[serde(default, with = "Added::<10, 292>")]
     pub copy_serial: Option<Serial>,
-    /// From the holder: a standby that has had a transfer of which the holder's disk knows nothing.
+    /// From the primary node: a standby that has had a transfer of which the primary node's disk
+    /// knows nothing.
     #[serde(default, with = "Added::<10, 293>")]
     pub newer_copy: Option<NodeId>,
     /// From a node with a standby copy: those of the volume's `status.images` that it has.
@@ -184,7 +192,7 @@ pub struct VolumeReport {
     pub image_problem: Option<String>,
 }
 
-/// The holder's part of a [`VolumeReport`].
+/// The primary node's part of a [`VolumeReport`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Held {
     pub layout: Layout,
@@ -194,14 +202,14 @@ pub struct Held {
     pub is_fenced: bool,
     /// The end of the backup that is wanted, or why it failed.
     pub backup: Option<(OperationId, Result<MadeBackup, ReportedError>)>,
-    /// Why the holder can't send to a copy's node.
+    /// Why the primary node can't send to a copy's node.
     pub copy_problems: Vec<(NodeId, String)>,
     /// Why the last snapshots for the copies of the volume's group were not taken at one instant.
     #[serde(default, with = "Added::<9, 9>")]
     pub freeze_problem: Option<String>,
-    /// The end of the check of the repository that is wanted, or why it has come to no verdict.
+    /// The end of the check of the repository that is wanted, or why it has no result.
     #[serde(default, with = "Added::<9, 30>")]
-    pub check: Option<(OperationId, Result<CheckVerdict, ReportedError>)>,
+    pub check: Option<(OperationId, Result<CheckOutcome, ReportedError>)>,
     /// It is a preview's volume, and the node has found the data under its name, without the
     /// preview's label.
     #[serde(default, with = "Added::<9, 821>")]
@@ -211,7 +219,8 @@ pub struct Held {
 }
 
 /// Whether the tasks that write a volume take connections. The images of databases open their port
-/// only after they have set their files up. A holder looks while a first backup waits for that.
+/// only after they have set their files up. A primary node looks while a first backup waits for
+/// that.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub enum Listening {
     /// Nothing says that any of the tasks that write the volume should take connections.
@@ -225,7 +234,8 @@ pub enum Listening {
 /// How far the target of an operation is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
-    /// The data is staged and synced. From a holder it still lacks the last difference.
+    /// The data is staged and synced. From a primary node it still lacks the final incremental
+    /// transfer.
     Staged,
     /// The last difference has arrived, is verified, and is synced.
     Finished,

@@ -12,7 +12,7 @@ pub mod sharing;
 mod tests;
 
 pub use crate::storage::support::{BtrfsSupport, Programs, VolumePlugin, VolumeSupport};
-pub use crate::storage::{checks, found, history, ledger, policy, rehearsal, status};
+pub use crate::storage::{catalog, checks, found, history, policy, restore_test, status};
 pub use mounting::declaration;
 pub use policy::{
     BackupPolicy, CopyPolicy, Protection, Repository, Retention, Snapshots, VolumePolicy,
@@ -53,9 +53,9 @@ pub struct Volume {
     pub meta: Meta,
     /// Unique on its node.
     pub name: String,
-    /// The holder: the only node whose tasks may write the data.
+    /// The primary node: the only node whose tasks may write the data.
     pub node_id: NodeId,
-    /// Starts at 1, and grows with each [`Operation`] that replaces the data or its holder.
+    /// Starts at 1, and grows with each [`Operation`] that replaces the data or its primary node.
     pub epoch: u64,
     /// `local`, or the name of a plugin.
     pub driver: String,
@@ -176,8 +176,8 @@ impl Volume {
         self.shared
     }
 
-    /// Whether the data is in the holder's data root, so that it can be moved, copied and backed
-    /// up.
+    /// Whether the data is in the primary node's data root, so that it can be moved, copied and
+    /// backed up.
     pub fn has_local_data(&self) -> bool {
         !self.shared
             && sharing::is_local_driver(&self.driver)
@@ -194,7 +194,7 @@ impl Volume {
             || self.status.operation.as_ref().is_some_and(closes)
     }
 
-    /// Whether its tasks are left as they are, because its record is in doubt. The operator's
+    /// Whether its tasks are left as they are, because its data is conflicting. The operator's
     /// operation ends that once it has to stop them.
     pub fn stands_still(&self) -> bool {
         let is_stopping = self
@@ -205,10 +205,11 @@ impl Volume {
         self.status.doubt.is_some() && !is_stopping
     }
 
-    /// The standby that has newer data than the holder, until the operator has chosen between them.
+    /// The standby that has newer data than the primary node, until the operator has chosen between
+    /// them.
     pub const fn newer_copy(&self) -> Option<NodeId> {
         match self.status.doubt {
-            Some(found::Doubt::PutBack(standby)) => Some(standby),
+            Some(found::Doubt::Reverted(standby)) => Some(standby),
             _ => None,
         }
     }
@@ -219,13 +220,13 @@ impl Volume {
         named.unwrap_or(0).max(self.epoch.saturating_add(1))
     }
 
-    /// The nodes that have a copy or former data, are the target of the operation, or rehearse a
-    /// backup. The holder may be among them.
+    /// The nodes that have a copy or former data, are the target of the operation, or run a restore
+    /// test. The primary node may be among them.
     pub fn guests(&self) -> BTreeSet<NodeId> {
         let copies = self.status.copies.iter().map(|copy| copy.node_id);
         let former = self.status.former.iter().map(|former| former.node_id);
         let target = self.status.operation.as_ref().map(|operation| operation.target);
-        copies.chain(former).chain(target).chain(self.status.rehearsals.node_id()).collect()
+        copies.chain(former).chain(target).chain(self.status.restore_tests.node_id()).collect()
     }
 
     /// The backups that the cluster knows it to have made. That includes a last one from before
@@ -239,10 +240,10 @@ impl Volume {
         history
     }
 
-    /// The time between two rehearsals of its backups. `None`: it has none.
-    pub fn rehearsal_period(&self) -> Option<Duration> {
+    /// The time between two restore tests of its backups. `None`: it has none.
+    pub fn restore_test_period(&self) -> Option<Duration> {
         let policy = self.policy.backup.as_ref().filter(|policy| policy.verify.is_some())?;
-        Some(policy.verify_every.unwrap_or(rehearsal::VERIFY_EVERY_DEFAULT))
+        Some(policy.verify_every.unwrap_or(restore_test::VERIFY_EVERY_DEFAULT))
     }
 
     /// The nodes with a whole copy, each with the time of that copy.
@@ -262,7 +263,8 @@ impl Volume {
         self.status.copies.iter().find(|copy| copy.node_id == node_id && copy.as_of.is_some())
     }
 
-    /// The oldest that a copy may be for the leader to fail over by itself. `None`: it never does.
+    /// The oldest that a copy may be for the leader to fail over automatically. `None`: it never
+    /// does.
     pub fn failover_within(&self) -> Option<Duration> {
         self.policy.copies.as_ref()?.failover_within
     }

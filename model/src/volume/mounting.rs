@@ -1,7 +1,7 @@
 //! How the mounts of a spec relate to volumes.
 
-use crate::mount_content::MountContent;
 use crate::spec::MountKind;
+use crate::spec::mount_content::MountContent;
 use crate::storage::policy::VolumePolicy;
 use crate::{Service, Task, TaskSpec};
 use std::collections::BTreeMap;

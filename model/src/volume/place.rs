@@ -1,5 +1,5 @@
-//! Where a repository is. Only these four kinds are taken: others, such as `rclone:`, would run
-//! programs on a node.
+//! The location of a backup repository. Only these four kinds are accepted: others, such as
+//! `rclone:`, would run programs on a node.
 
 /// Maximum bytes of a repository's location.
 const LOCATION_BYTES_MAX: usize = 1024;
@@ -8,7 +8,7 @@ const LOCATION_BYTES_MAX: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RepositoryLocation<'a> {
     /// An absolute path on the node.
-    Folder(&'a str),
+    Directory(&'a str),
     S3,
     /// A server with restic's own protocol, such as rest-server.
     Rest,
@@ -24,9 +24,9 @@ pub enum RepositoryLocation<'a> {
 pub enum PlaceError {
     #[error("it is too long, or has a control character")]
     Text,
-    #[error("a folder can't be `/`, or have `..` in its path")]
-    Folder,
-    #[error("the keys of S3 belong into the secret")]
+    #[error("a directory can't be `/`, or have `..` in its path")]
+    Directory,
+    #[error("the S3 keys belong in the secret")]
     KeysInLocation,
     #[error("expected `s3:HOST/BUCKET[/PATH]` or `s3:http://HOST:PORT/BUCKET[/PATH]`")]
     S3,
@@ -50,7 +50,7 @@ impl<'a> RepositoryLocation<'a> {
         } else if location.starts_with('/') {
             let is_plain = location.split('/').any(|part| !matches!(part, "" | "."))
                 && location.split('/').all(|part| part != "..");
-            is_plain.then_some(Self::Folder(location)).ok_or(PlaceError::Folder)
+            is_plain.then_some(Self::Directory(location)).ok_or(PlaceError::Directory)
         } else if let Some(rest) = location.strip_prefix("s3:") {
             match without_scheme(rest).split_once('/') {
                 Some((host, _)) if host.contains('@') => Err(PlaceError::KeysInLocation),
@@ -120,7 +120,10 @@ mod tests {
     fn four_kinds_of_place_are_read() {
         assert_eq!(RepositoryLocation::parse("rest:http://box:80/b"), Ok(RepositoryLocation::Rest));
         let sftp = |login, port| Ok(RepositoryLocation::Sftp { login, port });
-        assert_eq!(RepositoryLocation::parse("/mnt/b"), Ok(RepositoryLocation::Folder("/mnt/b")));
+        assert_eq!(
+            RepositoryLocation::parse("/mnt/b"),
+            Ok(RepositoryLocation::Directory("/mnt/b"))
+        );
         assert_eq!(
             RepositoryLocation::parse("s3:http://10.0.0.1:9000/b/c"),
             Ok(RepositoryLocation::S3)

@@ -11,7 +11,7 @@ use crate::storage::policy::Repository;
 use crate::{OperationId, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 
-/// The most backups in all lists of one request.
+/// The maximum number of backups in all lists of one request.
 pub const LISTED_BACKUPS_MAX: usize = 60_000;
 
 /// A volume as the user has named it.

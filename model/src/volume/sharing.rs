@@ -1,8 +1,8 @@
 //! Volumes whose data every node can reach (docs/reference/shared-storage.md).
 
 use crate::Labels;
-use crate::host_path::BindData;
 use crate::spec::{Mount, MountKind, OnPartition, ServiceMode, ServiceSpec};
+use crate::storage::host_path::BindData;
 use crate::storage::support::VolumePlugin;
 
 /// The label that marks a volume as shared. Its value is one of [`LABEL_VALUES`].

@@ -4,7 +4,7 @@ use super::found::Doubt;
 use super::status::{BackupRecord, FormerData, MadeBackup, StandbyCopy};
 use super::{
     BackupPolicy, Claim, CopyPolicy, DataSource, Fate, Layout, Operation, Repository, Retention,
-    SlotKey, SlotName, Snapshots, Step, Volume, VolumePlugin, claimed, rehearsal, sharing,
+    SlotKey, SlotName, Snapshots, Step, Volume, VolumePlugin, claimed, restore_test, sharing,
 };
 use crate::spec::{MountKind, OnPartition};
 use crate::{
@@ -68,7 +68,7 @@ fn only_a_whole_copy_counts_for_a_failover_and_every_node_with_data_is_a_guest()
         node_id,
         epoch: 1,
         fate,
-        aside_as: None,
+        retained_as: None,
         replaced_at: None,
         copy_snapshot: None,
     }];
@@ -231,7 +231,7 @@ fn only_a_volume_with_snapshots_wants_btrfs() {
 }
 
 #[test]
-fn a_volume_is_rehearsed_only_if_it_has_a_command_for_that() {
+fn a_volume_is_verified_only_if_it_has_a_command_for_that() {
     let period = |verify: Option<&str>| {
         let backup = BackupPolicy {
             repository: Repository { location: "/backups".to_owned(), secret: "key".to_owned() },
@@ -245,9 +245,9 @@ fn a_volume_is_rehearsed_only_if_it_has_a_command_for_that() {
             check_every: None,
             size_bytes_min: None,
         };
-        volume(|volume| volume.policy.backup = Some(backup)).rehearsal_period()
+        volume(|volume| volume.policy.backup = Some(backup)).restore_test_period()
     };
-    assert_eq!([None, Some("true")].map(period), [None, Some(rehearsal::VERIFY_EVERY_DEFAULT)]);
+    assert_eq!([None, Some("true")].map(period), [None, Some(restore_test::VERIFY_EVERY_DEFAULT)]);
 }
 
 fn node(id: u128) -> NodeId {

@@ -19,8 +19,8 @@ use futures_util::future::BoxFuture;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use shoal_model::cluster::Trust;
-use shoal_model::node::{DiskShortage, NodeDescription};
-use shoal_model::session::ManagerPeer;
+use shoal_model::cluster::node::{DiskShortage, NodeDescription};
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::{NodeRole, TaskId, TaskStatus};
 use shoal_transport::Connector;
 use shoal_transport::feed::Leaders;
@@ -211,7 +211,7 @@ impl AgentHandle {
         let is_heard = self.is_heard();
         self.tasks.report_stopped(StopCause::Daemon, is_heard, is_running).await;
         if is_heard && !self.say_goodbye().await {
-            tracing::info!("no manager took the good-bye; they will find this node down");
+            tracing::info!("no manager acknowledged the shutdown; this node will be marked down");
         }
     }
 
@@ -327,7 +327,7 @@ impl AgentHandle {
     }
 
     /// Tells the managers who has filled this node's disk lately.
-    pub fn describe_fillers(&self, fillers: &[shoal_model::node::DiskFiller]) {
+    pub fn describe_fillers(&self, fillers: &[shoal_model::cluster::node::DiskFiller]) {
         self.description.send_if_modified(|old| {
             std::mem::replace(&mut old.disk_fillers, fillers.to_vec()) != fillers
         });

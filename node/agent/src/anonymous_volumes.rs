@@ -5,7 +5,7 @@
 
 use shoal_engine::info::MountPoint;
 use shoal_engine::{ContainerInfo, EngineError, EngineHandle, ListFilter};
-use shoal_model::lifecycle::{ANONYMOUS_VOLUMES_MAX, AnonymousVolume, Lifecycle};
+use shoal_model::spec::lifecycle::{ANONYMOUS_VOLUMES_MAX, AnonymousVolume, Lifecycle};
 use shoal_model::{Task, TaskId, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;

@@ -9,8 +9,8 @@ mod http1;
 use crate::runtime::Finding;
 use bytes::Bytes;
 use shoal_engine::EngineHandle;
-use shoal_model::error::{chain, printable};
-use shoal_model::probe::{Check, ProbeKind};
+use shoal_model::primitives::error::{chain, printable};
+use shoal_model::spec::probe::{Check, ProbeKind};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -172,7 +172,7 @@ async fn grpc(stream: &mut TcpStream, port: u16, service: &str) -> Result<(), Gr
         }
         Ok(of_grpc(&body.trailers().await?.unwrap_or(head.headers), &answer))
     };
-    // The gRPC call notices by itself when the connection ends, so this future only drives the
+    // The gRPC call detects on its own when the connection ends, so this future only drives the
     // connection and never completes.
     let driven = async {
         drop(connection.await);

@@ -4,7 +4,7 @@
 //! of its exposed ports. Files that were written for Compose rely on that.
 
 use shoal_engine::ContainerPort;
-use shoal_model::lifecycle::Lifecycle;
+use shoal_model::spec::lifecycle::Lifecycle;
 use shoal_model::{NetworkId, Task};
 use std::collections::BTreeSet;
 

@@ -8,9 +8,9 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::{Durability, state};
 use shoal_model::codec::{self, CodecError};
-use shoal_model::error::chain;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::primitives::error::chain;
 use shoal_model::secret::{SecretKind, TaskFiles};
-use shoal_model::session::ManagerPeer;
 use shoal_model::{Task, TaskState, TaskStatus};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -69,7 +69,7 @@ pub enum DiskError {
     #[error("the agent's record can't be encoded")]
     Record(#[source] CodecError),
     /// The blocking thread was lost.
-    #[error("the write of the agent's record was cut short")]
+    #[error("the write of the agent's record was interrupted")]
     Cut,
 }
 
@@ -92,8 +92,8 @@ pub trait AgentDisk: Send + Sync + 'static {
 
 impl AgentRecord {
     /// Reads what was saved; nothing saved is an empty record, and so is a damaged one, which is
-    /// set aside. Nothing is lost by that: the managers' complete set names every task of this
-    /// node, and containers that no record names are left alone until it has come.
+    /// renamed. Nothing is lost by that: the managers' complete set names every task of this node,
+    /// and containers that no record names are left alone until it has come.
     ///
     /// # Errors
     /// See [`DiskError`]. An unreadable record may be readable later, so it is not discarded.
@@ -111,7 +111,7 @@ impl AgentRecord {
         tracing::error!(
             err,
             ?aside,
-            "this node's assignment record is unusable and was set aside; requesting all \
+            "this node's assignment record is unusable and was renamed; requesting all \
              assignments from the managers"
         );
         Ok(Self::default())
@@ -135,9 +135,9 @@ pub struct FileDisk {
 }
 
 impl FileDisk {
-    /// Keeps the record in `folder`, which is made if it is missing.
-    pub fn new(folder: &Path) -> Self {
-        Self::durable(folder, "assignments")
+    /// Keeps the record in `directory`, which is made if it is missing.
+    pub fn new(directory: &Path) -> Self {
+        Self::durable(directory, "assignments")
     }
 
     /// Whether anything was ever saved.
@@ -146,13 +146,13 @@ impl FileDisk {
     }
 
     /// Keeps bytes in the file `name`, where they survive a loss of power.
-    pub(crate) fn durable(folder: &Path, name: &str) -> Self {
-        Self { path: folder.join(name), durable: true }
+    pub(crate) fn durable(directory: &Path, name: &str) -> Self {
+        Self { path: directory.join(name), durable: true }
     }
 
     /// Keeps bytes in the file `name` without syncing, so a power loss may undo or damage a write.
-    pub fn hasty(folder: &Path, name: &str) -> Self {
-        Self { path: folder.join(name), durable: false }
+    pub fn hasty(directory: &Path, name: &str) -> Self {
+        Self { path: directory.join(name), durable: false }
     }
 }
 
@@ -199,8 +199,8 @@ fn set_aside(path: &Path) -> io::Result<PathBuf> {
 }
 
 fn replace(path: &Path, bytes: &[u8], durable: bool) -> io::Result<()> {
-    let folder = path.parent().unwrap_or(Path::new("."));
-    std::fs::create_dir_all(folder)?;
+    let directory = path.parent().unwrap_or(Path::new("."));
+    std::fs::create_dir_all(directory)?;
     let durability = if durable { Durability::Synced } else { Durability::Cached };
     state::write(path, bytes, 0o600, durability)
 }
@@ -211,13 +211,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_damaged_record_is_kept_aside_and_the_agent_starts_empty() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = FileDisk::new(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FileDisk::new(directory.path());
         for (number, bytes) in [(1, &b""[..]), (2, b"\xff\xff garbage"), (3, b"\x01\xff")] {
             disk.save(bytes.to_vec()).await.unwrap();
             let record = AgentRecord::load(&disk).await.unwrap();
             assert_eq!(record, AgentRecord::default());
-            let aside = folder.path().join(format!("assignments.damaged-{number}"));
+            let aside = directory.path().join(format!("assignments.damaged-{number}"));
             assert_eq!(std::fs::read(aside).unwrap(), bytes);
             assert!(disk.load().await.unwrap().is_none());
         }

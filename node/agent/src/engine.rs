@@ -18,18 +18,18 @@ use shoal_engine::{
 };
 use shoal_image::{Progress, RegistryAuth, machine_platform};
 use shoal_model::cluster::Redacted;
-use shoal_model::error::chain;
-use shoal_model::lifecycle::Lifecycle;
-use shoal_model::netstate::STACK_LABEL;
-use shoal_model::probe::{Check, ProbeKind};
-use shoal_model::rank::MemoryKill;
-use shoal_model::reach::TASK_ID_LABEL;
-use shoal_model::reference::Reference;
-use shoal_model::registry_login::share_a_registry;
+use shoal_model::image::reference::Reference;
+use shoal_model::image::stack_images::stack_of;
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::messages::task_access::TASK_ID_LABEL;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::TaskFile;
+use shoal_model::spec::lifecycle::Lifecycle;
+use shoal_model::spec::probe::{Check, ProbeKind};
+use shoal_model::spec::registry_login::share_a_registry;
 use shoal_model::spec::{ContainerSpec, PortConfig, Protocol, PublishMode};
-use shoal_model::stack_images::stack_of;
+use shoal_model::task::priority::MemoryKill;
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -80,7 +80,7 @@ impl EngineRuntime {
     ///
     /// # Errors
     /// The engine refuses the container.
-    pub async fn create_for_rehearsal(
+    pub async fn create_for_restore_test(
         &self,
         name: String,
         task: &Task,
@@ -89,7 +89,7 @@ impl EngineRuntime {
         crate::hardware::grant(task, &mut config);
         // With a task's labels, other tools would mistake this container for a task.
         config.labels.clear();
-        config.owner = Owner::Rehearsal;
+        config.owner = Owner::RestoreTest;
         config.host.network_mode = shoal_engine::NetworkMode::None;
         FileDir::new(&self.files_root, task.id).grant(&task.spec.container.secrets, &mut config);
         Ok(self.engine.create(Some(name), config).await.map_err(error)?.id)
@@ -208,8 +208,8 @@ impl EngineRuntime {
         for volume in task.volumes.iter().filter(|volume| volume.epoch.is_some()) {
             let name = &volume.name;
             let local = self.engine.volume_local(name).await.map_err(error)?;
-            let stamp = local.and_then(|local| local.stamp);
-            if stamp.is_some_and(|stamp| volume.is_replaced(stamp.volume_id, stamp.epoch)) {
+            let marker = local.and_then(|local| local.marker);
+            if marker.is_some_and(|marker| volume.is_replaced(marker.volume_id, marker.epoch)) {
                 let reason = format!(
                     "this node has only outdated data of volume `{name}`; see `shoal status`"
                 );
@@ -751,7 +751,7 @@ fn extra_hosts(lines: &[String]) -> Result<Vec<String>, RuntimeError> {
     for line in lines {
         let mut words = line.split_whitespace();
         let address = words.next().unwrap_or_default();
-        if !shoal_model::container::is_host_address(address) {
+        if !shoal_model::spec::container::is_host_address(address) {
             let reason = format!("hosts: `{line}` does not begin with an address");
             return Err(RuntimeError::Rejected { reason });
         }

@@ -3,10 +3,10 @@
 
 use shoal_engine::{ContainerConfig, DeviceMapping, DeviceRequest, HostConfig, NetworkMode};
 use shoal_model::Task;
-use shoal_model::device::Device;
 use shoal_model::network::{ENDPOINT_INTERFACE_NAME, endpoint_sysctls};
-use shoal_model::resources::generic_needs;
+use shoal_model::primitives::resources::generic_needs;
 use shoal_model::spec::NodeNetwork;
+use shoal_model::spec::device::Device;
 
 /// Adds the task's hardware to the configuration of its container. The managers have validated all
 /// texts.

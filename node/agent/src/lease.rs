@@ -6,8 +6,9 @@
 //! dead or frozen.
 
 use crate::runtime::TaskRuntime;
+use shoal_model::primitives::fencing;
 use shoal_model::spec::OnPartition;
-use shoal_model::{ContainerId, Task, fence};
+use shoal_model::{ContainerId, Task};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,7 @@ impl Grant {
         };
         Self {
             asked_at_ns,
-            expires_at_ns: after(fence::signal_after(fence_timeout)),
+            expires_at_ns: after(fencing::signal_after(fence_timeout)),
             kill_at_ns: after(fence_timeout),
         }
     }
@@ -135,7 +136,7 @@ mod tests {
     fn a_lease_expires_with_the_stop_signal() {
         const SECOND_NS: u64 = 1_000_000_000;
         let lease = Lease::default();
-        lease.renew(0, fence::TIMEOUT_DEFAULT);
+        lease.renew(0, fencing::TIMEOUT_DEFAULT);
         assert!(lease.is_alive(10 * SECOND_NS - 1) && !lease.is_alive(10 * SECOND_NS));
         assert_eq!(lease.deadline(), Some(15 * SECOND_NS));
     }

@@ -2,9 +2,9 @@
 //! it.
 //!
 //! The agent keeps working without managers. Its assignments are on disk, it restarts crashed
-//! containers by itself, and it finds running containers again after a restart of the daemon. Time,
-//! random numbers, the network, the disk and containers all come in through traits, so that the
-//! simulation can run many agents in one process.
+//! containers on its own, and it finds running containers again after a restart of the daemon.
+//! Time, random numbers, the network, the disk and containers all come in through traits, so that
+//! the simulation can run many agents in one process.
 //!
 //! # Modules
 //!
@@ -33,7 +33,7 @@
 //! # Invariants
 //!
 //! * The agent never guesses what the managers want. It removes a container as unwanted only after
-//!   a complete set of assignments has arrived, and not while it is in doubt which task has the
+//!   a complete set of assignments has arrived, and not while it is unclear which task has the
 //!   right to the container's volume (docs/explanations/volumes.md).
 //! * A status is sent again until the leader acknowledges it, and the observed state of a task
 //!   never moves backwards.

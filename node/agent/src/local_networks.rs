@@ -6,8 +6,8 @@ use shoal_engine::{
     NetworkMode, NetworkRequest, Pool,
 };
 use shoal_model::Task;
-use shoal_model::error::chain;
 use shoal_model::network::{CLUSTER_NETWORK_LABEL, LocalAttachment, LocalDriver};
+use shoal_model::primitives::error::chain;
 use std::sync::Arc;
 use tokio::sync::{Mutex, MutexGuard};
 

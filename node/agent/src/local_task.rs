@@ -8,10 +8,10 @@ use crate::repair::{End, ExitResponse, GOOD_RUN, History, wait_after_filling};
 use crate::runs::{cause, describe};
 use crate::runtime::{ContainerPhase, Exit, Found, Health, Running};
 use crate::step::{self, Action, Phase, Situation, Wanted};
-use shoal_model::lifecycle::StartGrace;
-use shoal_model::proof::Proof;
-use shoal_model::rank::MemoryKill;
 use shoal_model::spec::RestartCondition;
+use shoal_model::spec::lifecycle::StartGrace;
+use shoal_model::task::priority::MemoryKill;
+use shoal_model::task::proof::Proof;
 use shoal_model::task::{EXITS_KEPT_MAX, ExitCause, ExitRecord, FILLED_DISK};
 use shoal_model::{ContainerId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use std::collections::VecDeque;
@@ -78,7 +78,7 @@ pub enum HeldState {
     },
     Exited {
         end: End,
-        verdict: ExitResponse,
+        outcome: ExitResponse,
         restart_at: Instant,
     },
 }
@@ -149,7 +149,7 @@ impl LocalTask {
                 let rebooted =
                     exit.interrupted && task.spec.restart.condition != RestartCondition::None;
                 let excuse = excuse(&exit, rebooted, has_lease);
-                self.judge_exit(task, exit, excuse, now);
+                self.evaluate_exit(task, exit, excuse, now);
             }
         }
         None
@@ -182,7 +182,7 @@ impl LocalTask {
                 None => Phase::Absent,
                 Some(HeldState::Created) => Phase::Created,
                 Some(HeldState::Running { .. }) => Phase::Running,
-                Some(HeldState::Exited { verdict, .. }) => Phase::Exited(*verdict),
+                Some(HeldState::Exited { outcome, .. }) => Phase::Exited(*outcome),
             },
             has_previous: !self.previous.is_empty(),
             has_lease: may_start,
@@ -266,14 +266,14 @@ impl LocalTask {
         self.status.container = Some(running.status(id));
         self.status.ports.clone_from(&running.ports);
         self.status.nested_volumes.clone_from(&running.nested_volumes);
-        self.judge_readiness(task, running.health, &probing.first, was_ready, now);
+        self.evaluate_readiness(task, running.health, &probing.first, was_ready, now);
         self.held = Some(Held { id, state: HeldState::Running { running, since } });
         probing
     }
 
     /// Sets the task's readiness from its readiness probe or its health check, and from the ports
     /// that it must open.
-    fn judge_readiness(
+    fn evaluate_readiness(
         &mut self,
         task: &Task,
         health: Health,
@@ -348,7 +348,7 @@ impl LocalTask {
             running.health = health;
         }
         let was_ready = self.status.ready;
-        self.judge_readiness(task, health, conclusion, was_ready, now);
+        self.evaluate_readiness(task, health, conclusion, was_ready, now);
         if self.status.ready == was_ready {
             return None;
         }
@@ -404,10 +404,10 @@ impl LocalTask {
     pub fn exited(&mut self, task: &Task, exit: Exit, has_lease: bool, now: Now) {
         self.status.is_unkillable = false;
         let excuse = excuse(&exit, false, has_lease);
-        self.judge_exit(task, exit, excuse, now);
+        self.evaluate_exit(task, exit, excuse, now);
     }
 
-    fn judge_exit(&mut self, task: &Task, mut exit: Exit, excuse: Option<&str>, now: Now) {
+    fn evaluate_exit(&mut self, task: &Task, mut exit: Exit, excuse: Option<&str>, now: Now) {
         let Some(Held { id, state: HeldState::Running { since, .. } }) = self.held else {
             return;
         };
@@ -424,14 +424,14 @@ impl LocalTask {
             monitored: self.is_monitored(task, now),
             excused: excuse.is_some(),
         };
-        let verdict = if end.excused && task.runs_at_most_once() {
+        let outcome = if end.excused && task.runs_at_most_once() {
             ExitResponse::End(TaskState::Failed)
         } else if task.terms.may_complete && end.success && !exit.interrupted {
             ExitResponse::End(TaskState::Complete)
         } else {
-            self.history.judge(&task.spec.restart, &end)
+            self.history.evaluate(&task.spec.restart, &end)
         };
-        let wait = match verdict {
+        let wait = match outcome {
             ExitResponse::Restart(wait) if exit.reason == FILLED_DISK && end.ran_for < GOOD_RUN => {
                 let earlier = self.status.exits.iter().filter(|it| it.reason == FILLED_DISK);
                 wait.max(wait_after_filling(earlier.count()))
@@ -440,9 +440,9 @@ impl LocalTask {
             ExitResponse::End(_) => Duration::ZERO,
         };
         self.note_exit(task, id, &exit, &end);
-        let state = HeldState::Exited { end, verdict, restart_at: now.instant + wait };
+        let state = HeldState::Exited { end, outcome, restart_at: now.instant + wait };
         self.held = Some(Held { id, state });
-        info!(task_id = %self.id, exit_code = exit.exit_code, ?verdict, "task container exited");
+        info!(task_id = %self.id, exit_code = exit.exit_code, ?outcome, "task container exited");
     }
 
     fn note_exit(&mut self, task: &Task, id: ContainerId, exit: &Exit, end: &End) {
@@ -485,7 +485,7 @@ impl LocalTask {
     }
 
     /// Moves the exited container to the previous ones, so that a new one is made. The caller has
-    /// made room there.
+    /// freed a place in that list.
     pub fn restart(&mut self, now: Now) {
         let Some(Held { id, state: HeldState::Exited { end, .. } }) = self.held else { return };
         self.previous.push_back(id);
@@ -509,8 +509,8 @@ impl LocalTask {
         }
         let end =
             End { success: true, ran_for: GOOD_RUN, at: exit.at, monitored: false, excused: false };
-        let verdict = self.history.judge(&task.spec.restart, &end);
-        let state = HeldState::Exited { end, verdict, restart_at: now.instant };
+        let outcome = self.history.evaluate(&task.spec.restart, &end);
+        let state = HeldState::Exited { end, outcome, restart_at: now.instant };
         self.held = Some(Held { id, state });
     }
 

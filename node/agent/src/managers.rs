@@ -5,7 +5,7 @@
 //! managers, or the user, replaces it.
 
 use shoal_model::Version;
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_transport::Expect;
 use std::net::SocketAddr;
 use tokio::sync::watch;
@@ -147,7 +147,7 @@ mod tests {
         let [first, second, third, fourth] = [1, 2, 3, 4].map(|number| peer(number, false));
         let managers = Managers::new(vec![first.clone()]);
         managers.replace(vec![second.clone(), third.clone(), first.clone()], Version(9));
-        // The founder has lost its log, and replays the time when it was the only manager.
+        // The first manager has lost its log, and replays the time when it was the only manager.
         for version in [2, 3] {
             managers.redirect(vec![first.clone()], Version(version));
             assert_eq!(managers.list(), [first.clone(), second.clone(), third.clone()]);

@@ -13,11 +13,11 @@ use crate::saved_network::SavedNetwork;
 use crate::session::until;
 use futures_util::future::BoxFuture;
 use shoal_backoff::Backoff;
-use shoal_model::ingress::{ProxyReport, REPORT_PERIOD};
-use shoal_model::netstate::{NetFeedMessage, NetFeedRequest, NetState, NetUpdate};
+use shoal_model::messages::netstate::{NetFeedMessage, NetFeedRequest, NetState, NetUpdate};
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::route::proxy::{ProxyReport, REPORT_PERIOD};
+use shoal_model::route::traffic_poll::TrafficPollAnswer;
 use shoal_model::rpc::Method;
-use shoal_model::session::ManagerPeer;
-use shoal_model::survey::SurveyAnswer;
 use shoal_model::{TaskId, Version};
 use shoal_transport::feed::{Feed, follow_leader};
 use shoal_transport::{Connector, Expect, RpcSender, RpcStream, StreamError};
@@ -238,7 +238,7 @@ impl Feed for FeedLoop {
                 }
                 answer = finished(&mut feed.surveying) => {
                     feed.surveying = None;
-                    feed.send(&NetFeedRequest::Surveyed(answer)).await?;
+                    feed.send(&NetFeedRequest::Polled(answer)).await?;
                 }
                 peers = &mut suspects => {
                     feed.send(&NetFeedRequest::Suspects(peers.clone())).await?;
@@ -314,7 +314,7 @@ struct OpenFeed<'a> {
     waiting: bool,
     /// One state at a time: updates that arrive in the meantime are applied together.
     applying: Option<BoxFuture<'a, Result<Version, SinkError>>>,
-    surveying: Option<BoxFuture<'a, Option<SurveyAnswer>>>,
+    surveying: Option<BoxFuture<'a, Option<TrafficPollAnswer>>>,
     /// A version that is in force, and waits for its turn in `draining`.
     undrained: Option<Version>,
     /// Yields a version once it may be acknowledged to the leader. Later states are applied in the
@@ -336,11 +336,11 @@ impl OpenFeed<'_> {
         match message {
             NetFeedMessage::Update(update) => self.update(update)?,
             NetFeedMessage::Confirmed { version } => self.sink.confirmed(version).await,
-            NetFeedMessage::Survey(survey) => {
-                // A proxy that is still busy with the last survey skips this one. The next is soon
-                // to come.
+            NetFeedMessage::TrafficPoll(traffic_poll) => {
+                // A proxy that is still busy with the last poll skips this one. The next is soon to
+                // come.
                 let sink = self.sink;
-                self.surveying.get_or_insert_with(|| sink.survey(survey));
+                self.surveying.get_or_insert_with(|| sink.traffic_poll(traffic_poll));
             }
             NetFeedMessage::RotateKey => {
                 if let Err(err) = self.sink.rotate_key().await {

@@ -2,9 +2,9 @@
 
 use crate::saved_network::SavedNetwork;
 use async_trait::async_trait;
-use shoal_model::ingress::ProxyReport;
-use shoal_model::netstate::NetState;
-use shoal_model::survey::{Survey, SurveyAnswer};
+use shoal_model::messages::netstate::NetState;
+use shoal_model::route::proxy::ProxyReport;
+use shoal_model::route::traffic_poll::{TrafficPoll, TrafficPollAnswer};
 use shoal_model::{NodeId, TaskId, Version};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,8 +40,8 @@ pub trait NetworkSink: Send + Sync + 'static {
         None
     }
 
-    /// The answer of the node's proxy to the leader's survey; `None` if it runs none.
-    async fn survey(&self, _survey: Survey) -> Option<SurveyAnswer> {
+    /// The answer of the node's proxy to the leader's poll; `None` if it runs none.
+    async fn traffic_poll(&self, _traffic_poll: TrafficPoll) -> Option<TrafficPollAnswer> {
         None
     }
 

@@ -1,11 +1,11 @@
 //! The names by which a container reaches itself.
 //!
 //! Under Compose, the name of a service is its container's own address. Programs listen on it, and
-//! health checks ask it. A virtual address can't be listened on, and during a release it would let
-//! the old task answer the check of the new one.
+//! health checks ask it. A virtual IP can't be listened on, and during a release it would let the
+//! old task answer the check of the new one.
 
 use shoal_model::Task;
-use shoal_model::lifecycle::Lifecycle;
+use shoal_model::spec::lifecycle::Lifecycle;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 

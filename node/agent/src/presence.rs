@@ -1,6 +1,6 @@
 //! Whether this node is in touch with the managers, and how it announces an absence.
 
-use shoal_model::session::NodeMessage;
+use shoal_model::messages::session::NodeMessage;
 use shoal_transport::Expect;
 use shoal_transport::feed::{Leader, Leaders};
 use std::net::SocketAddr;

@@ -4,8 +4,8 @@
 use crate::published_ports;
 use crate::route_ports::{self, RoutePorts};
 use crate::runtime::{Finding, Health, Running, TaskRuntime};
-use shoal_model::probe::{Check, ProbeKind, Schedule};
 use shoal_model::route::Host;
+use shoal_model::spec::probe::{Check, ProbeKind, Schedule};
 use shoal_model::task::AwaitedPorts;
 use shoal_model::{ContainerId, Task, TaskSpec};
 use shoal_spawn::AbortOnDropHandle;
@@ -21,8 +21,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// the store, so the time grows the longer the fault lasts.
 const REASON_KEPT_MIN: Duration = Duration::from_secs(1);
 const REASON_KEPT_MAX: Duration = Duration::from_secs(60);
-/// The most time that an [awaited](shoal_model::lifecycle::TaskTerms::is_awaited) task gets to
-/// listen on a port. It is ready afterwards in any case, since it may never open one.
+/// The most time that an [awaited](shoal_model::spec::lifecycle::TaskTerms::is_awaited) task gets
+/// to listen on a port. It is ready afterwards in any case, since it may never open one.
 const AWAITED_LISTEN_MAX: Duration = Duration::from_secs(60);
 
 /// The probes' results so far.
@@ -115,15 +115,16 @@ impl Probes {
         let loops = spec.probes().filter_map(|(kind, probe)| {
             // The managers have rejected any check that does not parse.
             let mut prober = Prober::new(Check::parse(&probe.check)?, task.probe_host.as_ref());
-            let mut judge = Judge::new(kind, probe.schedule(kind), was_ready);
+            let mut evaluator = ProbeEvaluator::new(kind, probe.schedule(kind), was_ready);
             let runtime = Arc::clone(runtime);
             let sender = sender.clone();
             let start = Instant::now();
             Some(AbortOnDropHandle::new(shoal_spawn::spawn(async move {
                 loop {
-                    let finding = prober.run(&*runtime, id, kind, judge.schedule.timeout).await;
-                    sender.send_if_modified(|known| judge.take(finding, start.elapsed(), known));
-                    tokio::time::sleep(judge.pause(start.elapsed())).await;
+                    let finding = prober.run(&*runtime, id, kind, evaluator.schedule.timeout).await;
+                    sender
+                        .send_if_modified(|known| evaluator.take(finding, start.elapsed(), known));
+                    tokio::time::sleep(evaluator.pause(start.elapsed())).await;
                 }
             })))
         });
@@ -230,7 +231,7 @@ impl Prober {
 }
 
 /// Draws conclusions from the findings of one probe. Times count from the start of the probing.
-struct Judge {
+struct ProbeEvaluator {
     kind: ProbeKind,
     schedule: Schedule,
     has_passed: bool,
@@ -240,7 +241,7 @@ struct Judge {
     reason_kept_until: Duration,
 }
 
-impl Judge {
+impl ProbeEvaluator {
     fn new(kind: ProbeKind, schedule: Schedule, was_ready: bool) -> Self {
         let has_passed = was_ready && kind == ProbeKind::Readiness;
         let zero = Duration::ZERO;
@@ -298,14 +299,14 @@ impl Judge {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::probe::Probe;
+    use shoal_model::spec::probe::Probe;
 
     /// One finding a second: `+` passes, `?` is unknown, a letter fails for that reason. `.` is a
     /// good conclusion.
     fn check(kind: ProbeKind, was_ready: bool, findings: &str, expected: &str) {
         let start_period_ms = if kind == ProbeKind::Liveness { 3_000 } else { 0 };
         let probe = Probe { retries: 2, start_period_ms, ..Probe::default() };
-        let mut judge = Judge::new(kind, probe.schedule(kind), was_ready);
+        let mut evaluator = ProbeEvaluator::new(kind, probe.schedule(kind), was_ready);
         let unready = (kind == ProbeKind::Readiness && !was_ready).then(String::new);
         let mut conclusion = Conclusion { unready, ..Conclusion::default() };
         let seen = findings.chars().zip(0..).map(|(letter, second)| {
@@ -314,7 +315,7 @@ mod tests {
                 '?' => Finding::Unknown("?".to_owned()),
                 _ => Finding::Failed(letter.to_string()),
             };
-            judge.take(finding, Duration::from_secs(second), &mut conclusion);
+            evaluator.take(finding, Duration::from_secs(second), &mut conclusion);
             conclusion.unready.clone().or(conclusion.dead.clone()).unwrap_or(".".to_owned())
         });
         assert_eq!(seen.collect::<String>(), expected, "{findings}");

@@ -56,7 +56,7 @@ pub struct End {
 
 impl History {
     /// Decides how to respond to an exit, without recording it.
-    pub fn judge(&self, policy: &RestartPolicy, end: &End) -> ExitResponse {
+    pub fn evaluate(&self, policy: &RestartPolicy, end: &End) -> ExitResponse {
         if end.excused {
             return ExitResponse::Restart(Duration::ZERO);
         }
@@ -149,8 +149,8 @@ mod tests {
     }
 
     fn check(condition: RestartCondition, success: bool, expected: ExitResponse) {
-        let verdict = History::default().judge(&policy(condition), &end(success, 1));
-        assert_eq!(verdict, expected, "{condition:?} success={success}");
+        let outcome = History::default().evaluate(&policy(condition), &end(success, 1));
+        assert_eq!(outcome, expected, "{condition:?} success={success}");
     }
 
     #[test]
@@ -171,7 +171,7 @@ mod tests {
         let mut waits = Vec::new();
         for at in 0..12 {
             let end = end(false, at);
-            match history.judge(&any, &end) {
+            match history.evaluate(&any, &end) {
                 ExitResponse::Restart(wait) => waits.push(wait.as_millis()),
                 ExitResponse::End(state) => panic!("{state}"),
             }
@@ -180,7 +180,7 @@ mod tests {
         assert_eq!(waits[..5], [0, 100, 200, 400, 800]);
         assert_eq!(waits[11], BACK_OFF_MAX.as_millis());
         let good = End { ran_for: GOOD_RUN, ..end(false, 100) };
-        assert_eq!(history.judge(&any, &good), ExitResponse::Restart(Duration::ZERO));
+        assert_eq!(history.evaluate(&any, &good), ExitResponse::Restart(Duration::ZERO));
     }
 
     #[test]
@@ -194,12 +194,15 @@ mod tests {
         };
         for at in [0, 10] {
             let end = end(false, at);
-            assert_eq!(history.judge(&policy, &end), ExitResponse::Restart(Duration::from_secs(3)));
+            assert_eq!(
+                history.evaluate(&policy, &end),
+                ExitResponse::Restart(Duration::from_secs(3))
+            );
             history.restarted(&end);
         }
-        let spent = history.judge(&policy, &end(false, 20));
+        let spent = history.evaluate(&policy, &end(false, 20));
         assert_eq!(spent, ExitResponse::End(TaskState::Failed));
-        let later = history.judge(&policy, &end(false, 65));
+        let later = history.evaluate(&policy, &end(false, 65));
         assert_eq!(later, ExitResponse::Restart(Duration::from_secs(3)));
     }
 
@@ -208,8 +211,8 @@ mod tests {
         let monitored = End { monitored: true, ..end(true, 1) };
         let failed = ExitResponse::End(TaskState::Failed);
         let history = History::default();
-        assert_eq!(history.judge(&policy(RestartCondition::Any), &monitored), failed);
-        let complete = history.judge(&policy(RestartCondition::None), &monitored);
+        assert_eq!(history.evaluate(&policy(RestartCondition::Any), &monitored), failed);
+        let complete = history.evaluate(&policy(RestartCondition::None), &monitored);
         assert_eq!(complete, ExitResponse::End(TaskState::Complete));
     }
 
@@ -220,6 +223,6 @@ mod tests {
         let mut history = History::default();
         history.restarted(&fenced);
         assert_eq!(history, History::default());
-        assert_eq!(history.judge(&policy, &fenced), ExitResponse::Restart(Duration::ZERO));
+        assert_eq!(history.evaluate(&policy, &fenced), ExitResponse::Restart(Duration::ZERO));
     }
 }

@@ -3,7 +3,7 @@
 
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::codec;
-use shoal_model::session::STATUSES_PER_MESSAGE_MAX;
+use shoal_model::messages::session::STATUSES_PER_MESSAGE_MAX;
 use shoal_model::{TaskId, TaskStatus};
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
@@ -91,9 +91,9 @@ impl Reports {
             .take(STATUSES_PER_MESSAGE_MAX)
             .take_while(|(_, entry)| {
                 let size = codec::encode(&entry.status).map_or(0, |encoded| encoded.len());
-                let has_room = bytes < BATCH_BYTES;
+                let has_space = bytes < BATCH_BYTES;
                 bytes += size;
-                has_room
+                has_space
             })
             .map(|(id, entry)| (*id, entry.status.clone()))
             .collect();

@@ -5,7 +5,7 @@
 
 use crate::runtime::{Finding, TaskRuntime};
 use shoal_model::ContainerId;
-use shoal_model::probe::{Check, ProbeKind};
+use shoal_model::spec::probe::{Check, ProbeKind};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -2,11 +2,11 @@
 
 use async_trait::async_trait;
 use shoal_model::cluster::Redacted;
-use shoal_model::lifecycle::AnonymousVolume;
-use shoal_model::probe::{Check, ProbeKind};
-use shoal_model::rank::MemoryKill;
 use shoal_model::secret::TaskFile;
 use shoal_model::spec::PortConfig;
+use shoal_model::spec::lifecycle::AnonymousVolume;
+use shoal_model::spec::probe::{Check, ProbeKind};
+use shoal_model::task::priority::MemoryKill;
 use shoal_model::task::{ContainerStatus, NestedVolume};
 use shoal_model::{ContainerId, Task, TaskId, Timestamp};
 use std::collections::BTreeSet;

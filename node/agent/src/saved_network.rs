@@ -6,7 +6,7 @@
 use crate::disk::{AgentDisk, DiskError};
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_model::codec;
-use shoal_model::netstate::{NetChange, NetState, NetUpdate};
+use shoal_model::messages::netstate::{NetChange, NetState, NetUpdate};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -131,12 +131,12 @@ fn checksum(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
     use crate::disk::FileDisk;
-    use shoal_model::netstate::{EndpointId, NetEndpoint, NetKey, NetRecord};
+    use shoal_model::messages::netstate::{EndpointId, NetEndpoint, NetKey, NetRecord};
     use shoal_model::{NodeId, TaskId, Version};
     use std::path::Path;
 
-    fn in_folder(folder: &Path) -> SavedNetwork {
-        SavedNetwork::new(|name| Arc::new(FileDisk::hasty(folder, name)))
+    fn in_directory(directory: &Path) -> SavedNetwork {
+        SavedNetwork::new(|name| Arc::new(FileDisk::hasty(directory, name)))
     }
 
     fn task(number: u64) -> NetRecord {
@@ -159,13 +159,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_saved_state_comes_back_and_a_damaged_one_does_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let saved = in_folder(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let saved = in_directory(directory.path());
         assert_eq!(saved.load().await, None);
         let state = NetState { version: Version(7), ..NetState::default() };
         saved.save(&state).await.unwrap();
         assert_eq!(saved.load().await, Some(state));
-        let path = folder.path().join("network");
+        let path = directory.path().join("network");
         let bytes = std::fs::read(&path).unwrap();
         for damaged in [&bytes[..bytes.len() - 1], &bytes[..3], &vec![0; bytes.len()]] {
             std::fs::write(&path, damaged).unwrap();
@@ -175,8 +175,8 @@ mod tests {
 
     #[tokio::test]
     async fn every_version_of_a_large_state_comes_back_though_few_are_written_whole() {
-        let folder = tempfile::tempdir().unwrap();
-        let saved = in_folder(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let saved = in_directory(directory.path());
         let mut state = NetState::default();
         (0..900).for_each(|number| state.put(task(number)));
         let mut wholes = std::collections::BTreeSet::new();
@@ -185,16 +185,16 @@ mod tests {
             state.put(task(1_000 + number));
             state.remove(NetKey::Endpoint(EndpointId::Task(TaskId::from_bits(number.into()))));
             saved.save(&state).await.unwrap();
-            assert_eq!(in_folder(folder.path()).load().await.as_ref(), Some(&state));
-            wholes.insert(std::fs::read(folder.path().join("network")).unwrap());
+            assert_eq!(in_directory(directory.path()).load().await.as_ref(), Some(&state));
+            wholes.insert(std::fs::read(directory.path().join("network")).unwrap());
         }
         assert_eq!(wholes.len(), 4);
-        std::fs::write(folder.path().join("network-changes"), []).unwrap();
-        let restarted = in_folder(folder.path());
+        std::fs::write(directory.path().join("network-changes"), []).unwrap();
+        let restarted = in_directory(directory.path());
         assert_eq!(restarted.load().await, None);
         restarted.save(&state).await.unwrap();
         assert_eq!(restarted.load().await, Some(state));
-        std::fs::remove_file(folder.path().join("network-changes")).unwrap();
+        std::fs::remove_file(directory.path().join("network-changes")).unwrap();
         assert_eq!(restarted.load().await, None);
     }
 }

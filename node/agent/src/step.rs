@@ -12,7 +12,7 @@ pub enum Phase {
     Created,
     /// The container has a process.
     Running,
-    /// Exited by itself, with this verdict.
+    /// Exited on its own, with this outcome.
     Exited(ExitResponse),
 }
 
@@ -88,7 +88,7 @@ pub enum Action {
     Start,
     /// Follow the running container.
     Follow,
-    /// Make room for a fresh container after the wait that the verdict names.
+    /// Replace the container with a new one after the delay that the outcome specifies.
     Replace,
     Stop,
     Remove,

@@ -11,10 +11,10 @@ use crate::task::{Assignment, Driver, Shared};
 use futures_util::FutureExt as _;
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::cluster::Redacted;
-use shoal_model::secret::TaskFiles;
-use shoal_model::session::{
+use shoal_model::messages::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, HELD_LEASE, NodeVolumes,
 };
+use shoal_model::secret::TaskFiles;
 use shoal_model::spec::{OnPartition, RestartCondition};
 use shoal_model::volume::found::Standstill;
 use shoal_model::{ContainerId, Task, TaskId, TaskState, TaskStatus};
@@ -66,7 +66,7 @@ impl StopCause {
     fn ends(self, task: &Task) -> bool {
         match self {
             Self::Daemon => is_always_replaced(task),
-            // The managers move an unfenced task by themselves, and leave it here if no other node
+            // The managers move an unfenced task on their own, and leave it here if no other node
             // takes it.
             Self::Machine => {
                 task.desired > TaskState::Running

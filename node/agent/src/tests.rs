@@ -19,14 +19,14 @@ use crate::runtime::{
 };
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_model::node::NodeDescription;
-use shoal_model::probe::{Check, Probe, ProbeKind};
-use shoal_model::rank::MemoryKill;
-use shoal_model::rpc::Method;
-use shoal_model::session::{
+use shoal_model::cluster::node::NodeDescription;
+use shoal_model::messages::session::{
     AssignmentChange, AssignmentsKind, AssignmentsMessage, ManagerMessage, ManagerPeer, NodeMessage,
 };
+use shoal_model::rpc::Method;
+use shoal_model::spec::probe::{Check, Probe, ProbeKind};
 use shoal_model::spec::{OnPartition, RestartCondition};
+use shoal_model::task::priority::MemoryKill;
 use shoal_model::{
     ContainerId, NodeId, SessionId, Task, TaskId, TaskState, TaskStatus, Timestamp, testing,
 };

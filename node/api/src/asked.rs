@@ -5,7 +5,7 @@ use axum::body::{Body, to_bytes};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use serde_json::Value;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use std::time::Duration;
 
 /// Any login can have hundreds of requests refused at once, so a longer body is not looked at.

@@ -6,7 +6,7 @@ use crate::ops::AuditOps;
 use crate::time::now;
 use parking_lot::Mutex;
 use shoal_history::audit::{Record, RequestId};
-use shoal_model::audit::{AuditChange, Noun};
+use shoal_model::cluster::audit::{AuditChange, Noun};
 use shoal_model::control::request::Steering;
 use shoal_model::control::{ControlRequest, ControlResponse};
 use shoal_model::{CredentialId, RecordedStack};

@@ -33,7 +33,8 @@ impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Typed<T> {
 }
 
 impl<T: DeserializeOwned> Typed<T> {
-    /// Reads a whole body. The dialect decides whether unknown fields are a warning or an error.
+    /// Reads a whole body. The API in use (Docker's or Shoal's) determines whether unknown fields
+    /// are a warning or an error.
     pub(crate) fn of(body: Value, dialect: Dialect) -> ApiResult<Self> {
         let decoded = go::decode(body).map_err(|err| ApiError::bad_request(err.to_string()))?;
         let at = BodyPath::root(dialect);

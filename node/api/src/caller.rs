@@ -5,9 +5,9 @@ use http::{HeaderValue, StatusCode};
 use shoal_model::CredentialId;
 use shoal_model::TaskId;
 use shoal_model::access::{Access, Actor, Authenticated, Role};
-use shoal_model::reach::Purpose;
+use shoal_model::image::stack_images::BuildScope;
+use shoal_model::messages::task_access::Purpose;
 use shoal_model::rpc::RpcError;
-use shoal_model::stack_images::BuildScope;
 use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -114,7 +114,7 @@ pub(crate) struct Caller {
     pub(crate) permission: Permission,
     /// The caller's roles. Whoever may use one of the daemon's own sockets is root.
     pub(crate) access: Arc<Access>,
-    /// What the caller has logged in with. Root and strangers have nothing.
+    /// What the caller has logged in with. Root and unauthenticated clients have nothing.
     pub(crate) credential: Option<CredentialId>,
     /// Who the caller is, as the provider of its login says.
     pub(crate) subject: Option<Arc<str>>,
@@ -178,8 +178,8 @@ impl Caller {
         self.credential.is_none() && !self.is_admin()
     }
 
-    /// The caller as the managers know it. A stranger is refused, because an actor without a
-    /// credential is root.
+    /// The caller as the managers know it. An unauthenticated client is refused, because an actor
+    /// without a credential is root.
     pub(crate) fn actor(&self) -> ApiResult<Actor> {
         self.require_audience(Audience::LoggedIn)?;
         let name =

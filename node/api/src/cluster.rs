@@ -113,8 +113,8 @@ pub(crate) async fn ask_for_stranger<R: Request>(api: &Api, request: R) -> ApiRe
     Ok(Response::from_frames(answer.take(wanted).try_collect().await?)?)
 }
 
-/// Has the leader judge a change that is about to be made, and returns its warnings. A refusal is
-/// an error with the code `force_needed`.
+/// Asks the leader to validate a change that is about to be made, and returns its warnings. A
+/// refusal is an error with the code `force_needed`.
 pub(crate) async fn review(
     api: &Api,
     change: PlannedChange,

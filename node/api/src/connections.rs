@@ -49,7 +49,7 @@ struct Table {
 pub(crate) struct Connection {
     all: Connections,
     ticket: AtomicU64,
-    /// Cancelled when the connection must make room.
+    /// Cancelled when the connection must close to free a slot for another.
     pub(crate) evicted: CancellationToken,
 }
 
@@ -134,7 +134,7 @@ mod tests {
     use tokio::io::AsyncWriteExt as _;
 
     #[test]
-    fn the_longest_idle_connection_makes_room() {
+    fn the_longest_idle_connection_makes_space() {
         let all = Connections::new(8);
         let open: Vec<_> = (0..8).map(|_| all.admit()).collect();
         let _busy = open[0].begin_request().unwrap();

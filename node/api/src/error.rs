@@ -4,7 +4,7 @@ use crate::json::Json;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode};
 use shoal_engine::{EngineError, ErrorKind};
-pub(crate) use shoal_model::error::chain;
+pub(crate) use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode as Rpc, RpcError};
 use shoal_wire::docker::value::ErrorResponse;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, ErrorCode};

@@ -27,13 +27,13 @@ impl FirstLine {
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         // The bytes read must fit even if they are all quotes.
-        let room = READ_BYTES_MAX.min(out.remaining() / ESCAPED_QUOTE.len());
-        self.ended |= room == 0;
+        let free = READ_BYTES_MAX.min(out.remaining() / ESCAPED_QUOTE.len());
+        self.ended |= free == 0;
         if self.ended {
             return Pin::new(stream).poll_read(cx, out);
         }
         let mut space = [0; READ_BYTES_MAX];
-        let mut read = ReadBuf::new(&mut space[..room]);
+        let mut read = ReadBuf::new(&mut space[..free]);
         ready!(Pin::new(stream).poll_read(cx, &mut read))?;
         let end = read.filled().iter().position(|byte| *byte == b'\n');
         self.ended = end.is_some();

@@ -25,7 +25,7 @@ use tokio::net::UnixStream;
 
 /// Bytes read from a client at a time.
 const INPUT_CHUNK_BYTES: usize = 32 * 1024;
-/// A web socket is not read while this much waits for its client: every ping adds an answer.
+/// A WebSocket is not read while this much waits for its client: every ping adds an answer.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
 /// Docker's default keys to detach: ctrl-p, ctrl-q.
 const DETACH_KEYS_DEFAULT: &[u8] = &[16, 17];
@@ -41,7 +41,7 @@ const LINGER_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Client {
     upgrade: Option<OnUpgrade>,
     body: Body,
-    /// The answer to a web socket's key.
+    /// The answer to a WebSocket's key.
     accept: Option<HeaderValue>,
 }
 
@@ -53,7 +53,7 @@ impl Client {
         Self { upgrade, body: request.into_body(), accept: None }
     }
 
-    /// A client that speaks in the frames of a web socket.
+    /// A client that speaks in the frames of a WebSocket.
     pub(crate) fn of_websocket(request: Request) -> ApiResult<Self> {
         let accept = websocket::accept(request.headers()).ok_or_else(|| {
             ApiError::bad_request("not websocket protocol: expected a handshake of version 13")

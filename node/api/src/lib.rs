@@ -19,7 +19,7 @@
 //!   questions to nodes are declared in `shoal_queries`.
 //! * `routes/v1/resources` reports the usage and the disk of any node. It works without a quorum.
 //! * `routes/v1/reach` and `edge/tunnel` lead into a task on any node, or to its builder. See
-//!   docs/reference/reach.md.
+//!   docs/reference/task-access.md.
 //! * `task_list` adds a row for each container that a node has replaced after a crash, because
 //!   Docker's users expect a failed task there. These rows are computed, and never stored.
 //!

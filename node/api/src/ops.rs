@@ -7,12 +7,12 @@ use shoal_history::audit::AuditLog;
 use shoal_image::{Digest, Distribution, Reference, RegistryAuth};
 use shoal_model::access::Access;
 use shoal_model::access::{Actor, Authenticated, CredentialDigest, LoginRefusal};
-use shoal_model::audit::{AuditSettings, Named, Noun};
+use shoal_model::cluster::audit::{AuditSettings, Named, Noun};
 use shoal_model::cluster::{RootCa, UnlockKey};
 use shoal_model::control::{ControlRequest, ControlResponse, WatchEvent, WatchRequest};
-use shoal_model::images::{Needs, SecondCopy};
+use shoal_model::messages::images::{Needs, SecondCopy};
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::RpcError;
-use shoal_model::session::ManagerPeer;
 use shoal_model::{
     Availability, Cluster, ClusterId, ClusterSpec, Node, NodeId, NodeRole, ServiceId,
 };

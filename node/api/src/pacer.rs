@@ -1,4 +1,4 @@
-//! Gives all streams of one identity a quarter of a processor together.
+//! Limits all streams of one identity to a quarter of a CPU in total.
 //!
 //! They compute one after the other, and never on the runtime's threads, which answer admins and
 //! send the node's heartbeats. A stream that waits, for news or for its client, holds no turn.
@@ -123,7 +123,7 @@ impl Wake for Woken {
     }
 }
 
-/// The processor time of this thread. By the wall clock, a stream would pay for a busy machine.
+/// The CPU time of this thread. By the wall clock, a stream would pay for a busy machine.
 fn thread_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
 }

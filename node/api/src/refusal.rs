@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
 /// The most clients that are being refused at a time. Beyond that the oldest is dropped, so
-/// strangers can't use up descriptors.
+/// unauthenticated clients can't use up descriptors.
 const CLIENTS_MAX: usize = 64;
 /// How long a client has to send its request and to read the answer.
 const CLIENT_TIME_MAX: Duration = Duration::from_secs(10);

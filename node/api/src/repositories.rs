@@ -144,12 +144,12 @@ async fn look_up_one(api: &Api, lookup: Lookup) -> (String, Result<Vec<ListedBac
     let question = ListBackups(query);
     let nodes = api.nodes();
     let mut answer = nodes.ask(Some(node_id), &question).await;
-    let is_folder = matches!(
+    let is_directory = matches!(
         RepositoryLocation::parse(&key.repository.location),
-        Ok(RepositoryLocation::Folder(_))
+        Ok(RepositoryLocation::Directory(_))
     );
-    // Another node may have the folder.
-    if is_folder && answer.as_ref().is_err_and(|err| err.code == ErrorCode::NotFound) {
+    // Another node may have the directory.
+    if is_directory && answer.as_ref().is_err_and(|err| err.code == ErrorCode::NotFound) {
         let other = on_a_reader(api, &key, None, |id| nodes.ask(Some(id), &question)).await;
         answer = other.or(answer);
     }
@@ -214,7 +214,8 @@ pub(crate) async fn on_a_reader<T, F: Future<Output = Result<T, RpcError>>>(
     Err(failure.unwrap_or_else(none).into())
 }
 
-/// Keeps the nodes to ask, the likeliest first: one that backs up to the repository has the folder.
+/// Keeps the nodes to ask, the likeliest first: one that backs up to the repository has the
+/// directory.
 ///
 /// A reader gets the credentials. So another worker is asked only if none of those nodes and no
 /// manager has the programs.

@@ -9,23 +9,23 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::time::Duration;
 
-/// Wait before a keeper that has ended is replaced.
+/// The delay before a `socket-keeper` that has exited is restarted.
 const KEEPER_RESTART_PAUSE: Duration = Duration::from_millis(500);
 
 /// The file of a socket that this daemon listens on. Dropping it frees the path.
 pub struct SocketFile {
     file: SocketInode,
     listener: OwnedFd,
-    /// The connection to the keeper that the socket came from, until [`Self::keep`].
+    /// The connection to the `socket-keeper` that the socket came from, until [`Self::keep`].
     inherited: Option<UnixStream>,
     keeping: Option<AbortOnDropHandle<()>>,
     needed: bool,
 }
 
 impl SocketFile {
-    /// Puts a listening socket at `path`: the previous daemon's if a keeper has it, or else a new
-    /// one. It becomes visible only with its final group and permissions. No daemon may be
-    /// listening there. Blocks.
+    /// Puts a listening socket at `path`: the previous daemon's if a `socket-keeper` has it, or
+    /// else a new one. It becomes visible only with its final group and permissions. No daemon may
+    /// be listening there. Blocks.
     pub(crate) fn open(
         path: &Path,
         gid: Option<u32>,
@@ -33,7 +33,7 @@ impl SocketFile {
         kept: Option<(OwnedFd, UnixStream)>,
     ) -> io::Result<(UnixListener, Self)> {
         let path = std::path::absolute(path)?;
-        make_room(&path)?;
+        make_space(&path)?;
         let parked = parked_path(&path);
         let (listener, inherited, hidden) = match kept.filter(|_| parked.exists()) {
             Some((listener, connection)) => (listener, Some(connection), parked),
@@ -56,8 +56,8 @@ impl SocketFile {
         ))
     }
 
-    /// Has a keeper hold the socket from now on, so that it survives a crash of this daemon. A
-    /// failure is logged.
+    /// Has a `socket-keeper` hold the socket from now on, so that it survives a crash of this
+    /// daemon. A failure is logged.
     pub fn keep(&mut self) {
         let file = self.file.clone();
         let inherited = self.inherited.take();
@@ -68,15 +68,16 @@ impl SocketFile {
                 tracing::error!(
                     %err,
                     path = %file.path.display(),
-                    "failed to start the socket's keeper: containers that mount the socket lose it when the daemon restarts"
+                    "failed to start `socket-keeper`: containers that mount the socket lose it \
+                     when the daemon restarts"
                 );
             }
         })));
     }
 
     /// Says whether a container may have the file mounted. If so, dropping this leaves the socket
-    /// to its keeper; if not, the keeper ends. At first only a socket of the previous daemon counts
-    /// as needed.
+    /// to its `socket-keeper`; if not, the `socket-keeper` ends. At first only a socket of the
+    /// previous daemon counts as needed.
     pub fn set_needed(&mut self, needed: bool) {
         self.needed = needed;
     }
@@ -103,7 +104,7 @@ impl Drop for SocketFile {
     }
 }
 
-/// Starts a new keeper whenever one ends, for as long as the file is there.
+/// Starts a new `socket-keeper` whenever one ends, for as long as the file is there.
 async fn replace_keepers(
     file: &SocketInode,
     listener: &OwnedFd,
@@ -117,13 +118,13 @@ async fn replace_keepers(
             return Ok(());
         }
         keeper = socket_keeper::start(file, listener)?;
-        tracing::warn!(path = %file.path.display(), "the socket's keeper exited, and was replaced");
+        tracing::warn!(path = %file.path.display(), "`socket-keeper` exited, and was restarted");
     }
 }
 
 /// A bind mount of a missing socket leaves an empty directory in its place. A file with data is
 /// never replaced.
-fn make_room(socket: &Path) -> io::Result<()> {
+fn make_space(socket: &Path) -> io::Result<()> {
     match socket.symlink_metadata().map(|file| file.file_type()) {
         Ok(kind) if kind.is_dir() => std::fs::remove_dir(socket),
         Ok(kind) if kind.is_socket() || kind.is_symlink() => Ok(()),

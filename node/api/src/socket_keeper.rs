@@ -2,7 +2,7 @@
 //!
 //! A bind mount refers to one inode, and no process can bind a socket to an existing inode. A
 //! container that has the socket mounted therefore reaches the next daemon only if the socket stays
-//! open. The keeper serves no request. Its protocol and file names are frozen;
+//! open. `socket-keeper` serves no request. Its protocol and file names are frozen;
 //! docs/explanations/shim-and-netd.md has them.
 
 use crate::refusal::Refusals;
@@ -25,9 +25,9 @@ use tokio::net::{UnixListener, UnixStream};
 /// How long clients wait for the next daemon after one has ended. A restart fits; afterwards they
 /// get an error at once.
 const RESTART_WAIT: Duration = Duration::from_secs(5);
-/// How long a starting daemon waits for the keeper's answer.
+/// How long a starting daemon waits for `socket-keeper`'s answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
-/// How often the keeper checks that the socket still has a file.
+/// How often `socket-keeper` checks that the socket still has a file.
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 const NO_DAEMON: &str =
     "the daemon is not running: start it on the host, and this socket works again";
@@ -51,7 +51,8 @@ impl SocketInode {
     }
 
     /// Moves the file aside while no daemon runs. Mounts follow it. Clients on the host fail at
-    /// once, and a daemon that knows no keeper, such as an older version, finds the path free.
+    /// once, and a daemon that knows no `socket-keeper`, such as an older version, finds the path
+    /// free.
     pub(crate) fn park(&self) -> io::Result<()> {
         if self.is_published() {
             std::fs::rename(&self.path, parked_path(&self.path))
@@ -89,7 +90,8 @@ pub(crate) fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
     Ok(fchmodat(nix::fcntl::AT_FDCWD, path, mode, FchmodatFlags::NoFollowSymlink)?)
 }
 
-/// Starts a keeper for `listener`. Returns the connection that tells it that this daemon runs.
+/// Starts a `socket-keeper` for `listener`. Returns the connection that tells it that this daemon
+/// runs.
 pub(crate) fn start(file: &SocketInode, listener: &OwnedFd) -> io::Result<StdStream> {
     let path = control_path(&file.path);
     remove(&path)?;
@@ -102,14 +104,14 @@ pub(crate) fn start(file: &SocketInode, listener: &OwnedFd) -> io::Result<StdStr
     command.stdin(listener.try_clone()?).stdout(OwnedFd::from(control)).stderr(Stdio::null());
     // SAFETY: setsid(2) may be called between fork and exec.
     unsafe { command.pre_exec(|| Ok(nix::unistd::setsid().map(drop)?)) };
-    // The child's handle can be dropped: tokio reaps the keeper, should it end before this daemon.
+    // The child's handle can be dropped: tokio reaps `socket-keeper`, should it end before this
+    // daemon.
     command.spawn()?;
     Ok(connection)
 }
 
-/// Gets the listening socket for `socket` from its keeper, with the connection that tells the
-/// keeper that this daemon runs. `None` if there is no keeper, or if it has nothing to give.
-/// Blocks.
+/// Gets the listening socket for `socket` from `socket-keeper`, with the connection by which that
+/// process knows that this daemon runs. `None` if it is not running, or has no socket. Blocks.
 pub(crate) fn take(socket: &Path) -> io::Result<Option<(OwnedFd, StdStream)>> {
     let Ok(connection) = StdStream::connect(control_path(socket)) else { return Ok(None) };
     let peer =
@@ -132,7 +134,7 @@ pub(crate) fn take(socket: &Path) -> io::Result<Option<(OwnedFd, StdStream)>> {
     Ok(own.collect::<Vec<_>>().pop().map(|listener| (listener, connection)))
 }
 
-/// Returns when the other end of a connection between daemon and keeper has ended.
+/// Returns when the other end of a connection between daemon and `socket-keeper` has ended.
 pub(crate) async fn closed(mut connection: UnixStream) {
     while connection.read(&mut [0; 16]).await.is_ok_and(|count| count > 0) {}
 }
@@ -152,8 +154,8 @@ pub fn socket_keeper_main(socket: PathBuf, inode: u64) -> io::Result<()> {
     control.set_nonblocking(true)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async { keep(&file, &listener, UnixListener::from_std(control)?).await })?;
-    // A later keeper may have taken over the control socket's path, so the file is removed only if
-    // its inode is unchanged.
+    // A later `socket-keeper` may have taken over the control socket's path, so the file is removed
+    // only if its inode is unchanged.
     if inode_of(&control_path) == control_inode { remove(&control_path) } else { Ok(()) }
 }
 

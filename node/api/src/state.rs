@@ -12,7 +12,8 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// How many requests to the leader are under way for strangers at a time. The others wait.
+/// How many requests to the leader are under way for unauthenticated clients at a time. The others
+/// wait.
 pub(crate) const STRANGER_TURNS: usize = 16;
 
 /// State shared by all handlers.

@@ -70,8 +70,8 @@ impl Turns {
         }
     }
 
-    /// Waits for the caller's turn. `None` at once if this request needs none. The port bounds
-    /// strangers by itself.
+    /// Waits for the caller's turn. `None` at once if this request needs none. The access port has
+    /// its own limit for unauthenticated clients.
     pub(crate) async fn take(&self, caller: &Caller, path: &str) -> Option<Turn> {
         if caller.is_reader() && !is_free_for_readers(path) {
             return Some(Turn { own: None, _shared: self.readers.take(()).await });
@@ -116,7 +116,7 @@ impl Turns {
         })
     }
 
-    /// Keeps a stream within the caller's share of streams and of processor time.
+    /// Keeps a stream within the caller's quota of streams and CPU time.
     pub(crate) fn paced(
         &self,
         caller: &Caller,

@@ -51,7 +51,7 @@ pub(crate) struct GitAddress<'a> {
     /// The parsed `url`, if its scheme is HTTP or HTTPS.
     pub(crate) http: Option<Url>,
     pub(crate) revision: String,
-    pub(crate) folder: &'a str,
+    pub(crate) directory: &'a str,
     /// The start of the commit's id.
     pub(crate) checksum: &'a str,
     pub(crate) keeps_git_dir: Option<bool>,
@@ -59,11 +59,11 @@ pub(crate) struct GitAddress<'a> {
 }
 
 impl<'a> GitAddress<'a> {
-    /// Reads `URL[#REF[:FOLDER]]` or `URL?ref=…&subdir=…`.
+    /// Reads `URL[#REF[:DIR]]` or `URL?ref=…&subdir=…`.
     pub(crate) fn parse(text: &'a str) -> Result<Self> {
         let (url, fragment) = text.split_once('#').unwrap_or((text, ""));
         let (url, query) = url.split_once('?').unwrap_or((url, ""));
-        let (revision, folder) = fragment.split_once(':').unwrap_or((fragment, ""));
+        let (revision, directory) = fragment.split_once(':').unwrap_or((fragment, ""));
         let revision = if revision.is_empty() { "HEAD" } else { revision }.to_owned();
         // git gets the URL as we have understood it, so that a secret for one server can't reach
         // another.
@@ -73,7 +73,7 @@ impl<'a> GitAddress<'a> {
             url,
             http,
             revision,
-            folder,
+            directory,
             checksum: "",
             keeps_git_dir: None,
             has_submodules: true,
@@ -83,7 +83,7 @@ impl<'a> GitAddress<'a> {
                 ("ref", name) => name.clone_into(&mut it.revision),
                 ("branch", name) => it.revision = format!("refs/heads/{name}"),
                 ("tag", name) => it.revision = format!("refs/tags/{name}"),
-                ("subdir", path) => it.folder = path,
+                ("subdir", path) => it.directory = path,
                 ("checksum" | "commit", start) => it.checksum = start,
                 (name @ "keep-git-dir", on) => it.keeps_git_dir = Some(switch(name, on)?),
                 (name @ "submodules", on) => it.has_submodules = switch(name, on)?,
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_git_address_names_a_revision_and_a_folder() {
+    fn a_git_address_names_a_revision_and_a_directory() {
         for (text, expected) in [
             ("https://host/r.git", ["https://host/r.git", "HEAD", "", ""]),
             ("https://host/r.git#v1:a/b", ["https://host/r.git", "v1", "a/b", ""]),
@@ -133,7 +133,7 @@ mod tests {
             (r"https://host\@evil/r.git", ["https://host/@evil/r.git", "HEAD", "", ""]),
         ] {
             let found = GitAddress::parse(text).unwrap();
-            assert_eq!([&*found.url, &found.revision, found.folder, found.checksum], expected);
+            assert_eq!([&*found.url, &found.revision, found.directory, found.checksum], expected);
         }
         let found = GitAddress::parse("git://host/r?keep-git-dir&submodules=false").unwrap();
         assert_eq!((found.keeps_git_dir, found.has_submodules), (Some(true), false));

@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use shoal_engine::ContainerConfig;
 use shoal_image::{Algorithm, Attestation, Hasher, Image, Role};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_tree::{Clash, Entry, Extractor, Kind, Root};
 use std::io;
 use std::path::Path;
@@ -119,7 +119,7 @@ async fn scan(
 fn read_statements(dir: &Path) -> io::Result<Vec<Attestation>> {
     let root = Root::open(dir)?;
     let mut all = Vec::new();
-    let mut room = SBOM_BYTES_MAX;
+    let mut space = SBOM_BYTES_MAX;
     let mut names = root.top()?.names()?;
     if !(1..=SBOM_FILES_MAX).contains(&names.len()) {
         return Err(io::Error::other(format!("expected 1 to {SBOM_FILES_MAX} files")));
@@ -128,14 +128,14 @@ fn read_statements(dir: &Path) -> io::Result<Vec<Attestation>> {
     names.sort_by_key(|name| name.as_slice() != b"sbom.spdx.json");
     for name in names {
         let name = String::from_utf8_lossy(&name).into_owned();
-        let bytes = root.read(Path::new(&name), room + 1)?.unwrap_or_default();
+        let bytes = root.read(Path::new(&name), space + 1)?.unwrap_or_default();
         let too_large = || io::Error::other(format!("they have more than {SBOM_BYTES_MAX} bytes"));
-        room = room.checked_sub(bytes.len() as u64).ok_or_else(too_large)?;
+        space = space.checked_sub(bytes.len() as u64).ok_or_else(too_large)?;
         let predicate = predicate_of(&name, &bytes)?;
         // JSON numbers can get longer when they are serialized again, so that growth counts against
         // the limit too.
         let growth = predicate.len().saturating_sub(bytes.len());
-        room = room.checked_sub(growth as u64).ok_or_else(too_large)?;
+        space = space.checked_sub(growth as u64).ok_or_else(too_large)?;
         all.push(Attestation { file: Some(name), names: Vec::new(), kind: SPDX, predicate });
     }
     Ok(all)

@@ -21,7 +21,7 @@ use shoal_dockerfile::Finding;
 use shoal_engine::EngineHandle;
 use shoal_image::{Digest, machine_platform, sorted_json};
 use shoal_model::Timestamp;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

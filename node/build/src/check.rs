@@ -12,9 +12,9 @@ use crate::solve::sources;
 use shoal_dockerfile::json_bytes;
 use shoal_dockerfile::{Dockerfile, Finding, Keyword, Surroundings, lint};
 use shoal_image::{ImageStore, Reference};
-use shoal_model::error::chain;
+use shoal_model::image::stack_images::name_in;
+use shoal_model::primitives::error::chain;
 use shoal_model::spec::Platform;
-use shoal_model::stack_images::name_in;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What a build for one stack may do. See docs/reference/images-of-stacks.md.
+//! What a build for one stack may do. See docs/reference/deployer-images.md.
 //!
 //! Whoever asks for such a build is not root. It gets nothing that this node has or can reach,
 //! apart from the stack's own images and those that an admin has allowed.
@@ -11,14 +11,14 @@ use shoal_engine::{
 };
 use shoal_image::{LAYOUT_SCHEME, Reference};
 use shoal_model::ContainerId;
-use shoal_model::stack_images::{self, BuildScope};
+use shoal_model::image::stack_images::{self, BuildScope};
 
 /// The local network of the steps. The default bridge has the containers of other people.
 const NETWORK: &str = "shoal-builds";
 /// The option of a bridge that lets its containers reach each other.
 const ICC: &str = "com.docker.network.bridge.enable_icc";
 /// The ulimits that a confined build may set. Others would let a process lock the node's memory, or
-/// take its processors from the daemon.
+/// take its CPUs from the daemon.
 const ULIMITS: [&str; 6] = ["core", "cpu", "fsize", "nofile", "nproc", "stack"];
 const CPU_SHARES_MAX: i64 = 1024;
 
@@ -171,7 +171,8 @@ pub(crate) async fn create_container(
     Ok(engine.create(name, config).await?.id)
 }
 
-/// The network has IPv6 if the default bridge has, so that all builds have the same way out.
+/// The network has IPv6 if the default bridge has, so that all builds have the same outbound
+/// access.
 async fn ensure_network(engine: &EngineHandle) -> Result<()> {
     let has_ipv6 =
         |name: &str| matches!(engine.network_find(name), Ok(Some(found)) if found.has_family(true));
@@ -205,7 +206,8 @@ fn has_network(engine: &EngineHandle) -> Result<bool> {
         return Ok(true);
     }
     Err(BuildError::Forbidden(format!(
-        "this node has a network `{NETWORK}` that does not keep builds apart: an admin must remove it"
+        "this node has a network `{NETWORK}` that does not isolate builds from each other: an \
+         admin must remove it"
     )))
 }
 

@@ -81,7 +81,7 @@ impl From<BuildError> for Status {
             ErrorKind::NotImplemented => code::UNIMPLEMENTED,
             _ => code::UNKNOWN,
         };
-        Self::new(code, shoal_model::error::chain(&err))
+        Self::new(code, shoal_model::primitives::error::chain(&err))
     }
 }
 

@@ -7,7 +7,7 @@ use crate::options::{CacheExport, CachePlace, StepEvent};
 use crate::stage::{ListedStep, STEPS_FIELD, Stage, Steps};
 use serde_json::Value;
 use shoal_image::{IMAGE_LAYERS_MAX, Image, Layer, ProgressSink, Push, Role};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 
 /// Returns the descriptor of the cache in the client's layout, if there is one.
 pub(crate) async fn export(

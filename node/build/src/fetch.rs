@@ -85,7 +85,7 @@ pub(crate) async fn download(
 
 /// A commit's files.
 pub(crate) struct Checkout {
-    /// The folder that the address names.
+    /// The directory that the address names.
     pub(crate) root: Root,
     pub(crate) commit: String,
 }
@@ -95,8 +95,8 @@ pub(crate) struct Checkout {
 pub(crate) enum NamedBy {
     /// As with Docker, git has the keys and settings of the daemon's user.
     Client,
-    /// A Dockerfile may come from a stranger, so git gets none of the keys and settings of the
-    /// daemon's user.
+    /// A Dockerfile may come from an untrusted source, so git gets none of the keys and settings of
+    /// the daemon's user.
     Dockerfile,
 }
 
@@ -112,7 +112,7 @@ pub(crate) struct Cloning<'a> {
 }
 
 impl Cloning<'_> {
-    /// Checks out `URL[#REF[:FOLDER]]` or `URL?ref=…&subdir=…` below `scratch`.
+    /// Checks out `URL[#REF[:DIR]]` or `URL?ref=…&subdir=…` below `scratch`.
     pub(crate) async fn run(self, address: &str, scratch: &Path) -> Result<Checkout> {
         // A build for a stack may not clone, because git runs as root, and follows redirects and
         // submodules to any server.
@@ -162,9 +162,9 @@ impl Cloning<'_> {
             run(&["remote", "set-url", "--", "origin", &mask_credentials(url)]).await?;
             run(&["read-tree", "HEAD"]).await?;
         }
-        let folder = PathBuf::from(address.folder);
-        blocking(&format!("open `{}` in the repository", folder.display()), move || {
-            Ok(Checkout { root: open_folder(&dir, &folder, keeps_git_dir)?, commit })
+        let directory = PathBuf::from(address.directory);
+        blocking(&format!("open `{}` in the repository", directory.display()), move || {
+            Ok(Checkout { root: open_directory(&dir, &directory, keeps_git_dir)?, commit })
         })
         .await
     }
@@ -227,7 +227,7 @@ impl Cloning<'_> {
 }
 
 /// Removes git's own files from a checkout, or only those that differ each time. Blocks.
-fn open_folder(dir: &Path, folder: &Path, keeps_git_dir: bool) -> io::Result<Root> {
+fn open_directory(dir: &Path, directory: &Path, keeps_git_dir: bool) -> io::Result<Root> {
     let root = Root::open(dir)?;
     if keeps_git_dir {
         ["logs", "FETCH_HEAD"]
@@ -241,7 +241,7 @@ fn open_folder(dir: &Path, folder: &Path, keeps_git_dir: bool) -> io::Result<Roo
             Ok(true)
         }
     })?;
-    Ok(Root::from_fd(root.node(&folder.join("."))?.fd))
+    Ok(Root::from_fd(root.node(&directory.join("."))?.fd))
 }
 
 /// `settings` are passed in the environment, which only root can read.

@@ -261,7 +261,7 @@ pub(crate) fn blame_context(err: io::Error) -> io::Error {
     // No system call fails with these two. They come from decompressing and parsing.
     let is_unreadable = matches!(err.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::Other);
     if is_unreadable || CAUSES.iter().any(is_cause) {
-        io::Error::new(io::ErrorKind::InvalidData, shoal_model::error::chain(&err))
+        io::Error::new(io::ErrorKind::InvalidData, shoal_model::primitives::error::chain(&err))
     } else {
         err
     }

@@ -13,8 +13,8 @@ use crate::stage::{Stage, steps_field};
 use serde_json::Value;
 use shoal_engine::EngineError;
 use shoal_image::{Attestation, Form, HistoryLine, Image, ImageLease, NewConfig, Role};
+use shoal_model::image::stack_images::STACK_FIELD;
 use shoal_model::spec::Platform;
-use shoal_model::stack_images::STACK_FIELD;
 use shoal_tree::{Comparison, Root};
 
 /// The result of a build. Unlisted images may go once this is dropped.

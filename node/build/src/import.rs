@@ -12,9 +12,9 @@ use serde_json::Value;
 use shoal_image::LAYOUT_SCHEME;
 use shoal_image::{Digest, Image, ImageLease, ImageStore, Layer, Reference, RemoteImage};
 use shoal_model::Timestamp;
-use shoal_model::error::chain;
+use shoal_model::image::stack_images::parse_unambiguous;
+use shoal_model::primitives::error::chain;
 use shoal_model::spec::Platform;
-use shoal_model::stack_images::parse_unambiguous;
 
 pub(crate) const HOLDER: &str = "a build";
 

@@ -23,7 +23,7 @@ use shoal_image::LAYOUT_SCHEME;
 use shoal_image::{Digest, Image, ImageLease, Layer, NewImage, Reference, Role, machine_platform};
 use shoal_image::{ProgressSink, machine_of, platform_of};
 use shoal_model::Timestamp;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::spec::Platform;
 use shoal_tree::{Comparison, Entry, Root, Sink, tar_stream};
 use std::collections::BTreeSet;

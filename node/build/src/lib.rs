@@ -18,7 +18,7 @@
 //! * `attest`, `provenance` and `materials` make provenance and SBOMs.
 //! * `outline` answers `--call`, without any I/O.
 //! * [`buildkit`] has the gRPC services that buildx calls. It does not interpret LLB, and keeps no
-//!   state on disk. See docs/reference/buildkit.md.
+//!   state on disk. See docs/reference/builder.md.
 //!
 //! # What it never does
 //!

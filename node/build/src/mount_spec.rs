@@ -37,7 +37,7 @@ pub(crate) struct MountSpec {
 }
 
 impl MountSpec {
-    /// Expands each value by itself, so that a variable can't add options. Of a repeated option,
+    /// Expands each value separately, so that a variable can't add options. Of a repeated option,
     /// the last counts.
     pub(crate) fn parse(text: &str, scope: &Scope) -> Result<Self> {
         let mut spec = Self::default();

@@ -172,8 +172,8 @@ async fn secret(
     Ok(secret.filter(|_| !spec.target.is_empty()).map(MountKind::Secret))
 }
 
-/// Gives the mount its default target, and `env` the path of the socket. `None`: the client lends
-/// no such agent.
+/// Gives the mount its default target, and `env` the path of the socket. `None`: the client
+/// forwards no such agent.
 async fn ssh_agent(
     job: &Job<'_>,
     stage: &Stage,

@@ -5,8 +5,8 @@ use crate::materials::Materials;
 use shoal_dockerfile::Variables;
 use shoal_engine::{HostConfig, OutputChunk};
 use shoal_image::{Digest, Form, Image, LAYOUT_SCHEME, Reference, RegistryAuth};
+use shoal_model::image::stack_images::BuildScope;
 use shoal_model::spec::Platform;
-use shoal_model::stack_images::BuildScope;
 use shoal_model::{ContainerId, Labels};
 use shoal_tree::budget::Budget;
 use std::collections::BTreeMap;
@@ -112,7 +112,7 @@ pub enum OptionError {
     CacheFieldMissing { kind: String, key: String },
     #[error("`{key}={value}` is not supported for a cache: use ref, dest, mode or ignore-error")]
     CacheField { key: String, value: String },
-    #[error("{}", shoal_model::error::chain(.0))]
+    #[error("{}", shoal_model::primitives::error::chain(.0))]
     CacheName(shoal_engine::EngineError),
 }
 

@@ -5,7 +5,7 @@ use crate::error::{BuildError, invalid};
 use crate::options::BuildOptions;
 use shoal_engine::NetworkMode;
 use shoal_image::{Image, ImageStore, Reach, Reference};
-use shoal_model::stack_images::{name_in, parse_unambiguous, stack_of};
+use shoal_model::image::stack_images::{name_in, parse_unambiguous, stack_of};
 
 /// The image of this node that a name or an id stands for, if the build may use it.
 pub(crate) fn local(store: &ImageStore, name: &str, options: &BuildOptions) -> Option<Image> {
@@ -32,8 +32,8 @@ pub(crate) fn reach(options: &BuildOptions) -> Reach {
     if options.scope.is_some() { Reach::Public } else { Reach::Anywhere }
 }
 
-/// The servers that an ADD may download a file from. A Dockerfile may come from a stranger, so it
-/// reaches this machine's loopback only if its RUN can.
+/// The servers that an ADD may download a file from. A Dockerfile may come from an untrusted
+/// source, so it reaches this machine's loopback only if its RUN can.
 pub(crate) fn add_reach(options: &BuildOptions) -> Reach {
     let has_host_network =
         options.allow_host_network || options.host.network_mode == NetworkMode::Host;

@@ -1,4 +1,5 @@
-//! Measures the memory of a build, so that the leader knows where its next run has room.
+//! Measures the memory of a build, so that the leader knows which nodes have enough for its next
+//! run.
 
 use parking_lot::Mutex;
 use shoal_engine::{EngineHandle, Meter};

@@ -258,7 +258,7 @@ pub(crate) fn predefined(options: &BuildOptions, instructions: &[Instruction]) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::error::chain;
+    use shoal_model::primitives::error::chain;
 
     const STAGES: &str = "FROM x AS a\nRUN 1\nFROM x AS B\nFROM x AS a\nRUN 2\nFROM x";
 

@@ -15,8 +15,8 @@ use shoal_engine::{AttachOptions, ContainerConfig, EngineError, NetworkMode, Wai
 use shoal_image::Role;
 use shoal_image::machine_platform;
 use shoal_model::ContainerId;
-use shoal_model::error::chain;
-use shoal_model::rank::Shortage;
+use shoal_model::primitives::error::chain;
+use shoal_model::task::priority::Shortage;
 
 /// The end of a failed command's output that its error repeats.
 const TAIL_BYTES_MAX: usize = 2048;

@@ -70,7 +70,7 @@ pub(crate) async fn within<T>(
     cancel.cancel();
     build.await.map_err(|_| {
         invalid(format!(
-            "a build for a stack ends after {} hours: build again to go on from its cached \
+            "a build for a stack ends after {} hours: build again to continue from its cached \
              steps, or build the image elsewhere and push it to a registry",
             limit.as_secs() / 3_600
         ))

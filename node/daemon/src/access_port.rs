@@ -1,10 +1,10 @@
-//! Tells the API's server what this node's listener for the access port is made from.
+//! Gives the API server the configuration of this node's access port listener.
 
 use crate::lifecycle::Lifecycle;
 use futures_util::future::{self, BoxFuture};
 use shoal_api::{PortOps, PortSetup};
 use shoal_model::route::Host;
-use shoal_rules::port;
+use shoal_rules::access::port;
 use std::collections::BTreeSet;
 
 /// Reads the store of this node's manager. A worker has none, and so never listens.

@@ -13,14 +13,17 @@ use shoal_engine::{SyslogMessage, SyslogServer};
 use shoal_history::audit::{AuditLog, Delivery, Query, Record};
 use shoal_manager::{SendError, post_signed};
 use shoal_model::access::CredentialDigest;
-use shoal_model::alert::Trouble;
-use shoal_model::audit::{AuditReceiver, AuditSettings, AuditTrouble, Destination, Named, Noun};
+use shoal_model::cluster::audit::{
+    AuditReceiver, AuditSettings, AuditTrouble, Destination, Named, Noun,
+};
+use shoal_model::cluster::level;
 use shoal_model::control::request::ReportAudit;
-use shoal_model::error::chain;
-use shoal_model::id::ReceiverId;
+use shoal_model::monitoring::alert::Trouble;
+use shoal_model::primitives::error::chain;
+use shoal_model::primitives::id::ReceiverId;
 use shoal_model::rpc::RpcError;
 use shoal_model::secret::SecretKind;
-use shoal_model::{Network, NetworkId, NodeRole, Secret, SecretId, Timestamp, level};
+use shoal_model::{Network, NetworkId, NodeRole, Secret, SecretId, Timestamp};
 use shoal_spawn::{AbortOnDropHandle, beat};
 use shoal_store::State;
 use shoal_wire::v1::audit::AuditOutcome;

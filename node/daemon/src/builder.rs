@@ -8,7 +8,7 @@ use shoal_engine::EngineHandle;
 use shoal_image::share::Step;
 use shoal_image::{Digest, Layer};
 use shoal_model::Timestamp;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 

@@ -1,5 +1,5 @@
-//! Backs the cluster's own state up while this node leads, checks and rehearses those backups, and
-//! restores it from a repository.
+//! Backs up the cluster's own state while this node is the leader, runs checks and restore tests on
+//! those backups, and restores the state from a repository.
 
 use crate::lifecycle::Lifecycle;
 use shoal_agent::images::Spread;
@@ -7,17 +7,18 @@ use shoal_api::{InitOptions, StateRepository};
 use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
 use shoal_manager::manager::{RandomIds, write_backup};
+use shoal_model::cluster::level;
 use shoal_model::control::ControlRequest;
 use shoal_model::control::request::{EndClusterBackup, EndClusterCheck, EndClusterRehearsal};
-use shoal_model::error::{ReportedError, chain, printable};
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
+use shoal_model::primitives::error::{ReportedError, chain, printable};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::Repository;
-use shoal_model::volume::checks::CheckVerdict;
+use shoal_model::volume::checks::CheckOutcome;
 use shoal_model::volume::status::MadeBackup;
-use shoal_model::{Cluster, NodeId, OperationId, level};
+use shoal_model::{Cluster, NodeId, OperationId};
 use shoal_rules::IdSource as _;
-use shoal_rules::volumes::hold::{hold, moved_at};
+use shoal_rules::data::volumes::hold::{hold, moved_at};
 use shoal_store::State;
 use shoal_volumes::VolumeError;
 use shoal_volumes::cluster_backup::{self, Contents, Found, Order, SealedState};
@@ -31,8 +32,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 const PERIOD: Duration = Duration::from_millis(500);
 /// How long a backup waits for images from other nodes. The next one finds those that have arrived.
 const GATHERING_MAX: Duration = Duration::from_secs(30 * 60);
-/// The most attempts at one rehearsal. It is retried if it fails while a new backup is made.
-const REHEARSAL_ATTEMPTS_MAX: u32 = 3;
+/// The most attempts at one restore test. It is retried if it fails while a new backup is made.
+const RESTORE_TEST_ATTEMPTS_MAX: u32 = 3;
 /// The most that the store keeps of a failure or a warning.
 const TEXT_CHARS_MAX: usize = 1000;
 
@@ -49,7 +50,7 @@ enum Trial {
     /// restic checks the repository.
     Check,
     /// The last backup is read as a restore would read it.
-    Rehearsal,
+    RestoreTest,
 }
 
 /// Why the cluster's state was not backed up, or its backup not checked.
@@ -77,11 +78,11 @@ impl BackupError {
 }
 
 impl Trial {
-    /// The id of the check or rehearsal that the user has asked for.
+    /// The id of the check or restore test that the user has asked for.
     const fn wanted(self, cluster: &Cluster) -> Option<OperationId> {
         match self {
             Self::Check => cluster.backups.checks.wanted,
-            Self::Rehearsal => cluster.rehearsals.wanted,
+            Self::RestoreTest => cluster.restore_tests.wanted,
         }
     }
 
@@ -93,7 +94,9 @@ impl Trial {
         let now = SystemTime::now().into();
         let due = match self {
             Self::Check => cluster.backups.checks.due_at(policy.check_every, now),
-            Self::Rehearsal => cluster.rehearsals.due_at(policy.verify_every, backed_up_at, now),
+            Self::RestoreTest => {
+                cluster.restore_tests.due_at(policy.verify_every, backed_up_at, now)
+            }
         };
         let is_due = self.wanted(cluster).is_some() || due.is_some_and(|due| due <= now);
         is_due.then_some(&policy.repository)
@@ -101,9 +104,9 @@ impl Trial {
 }
 
 impl ClusterBackups<'_> {
-    /// Never returns. No backup waits for a check or a rehearsal.
+    /// Never returns. No backup waits for a check or a restore test.
     pub(crate) async fn run(&self) {
-        tokio::join!(self.back_up(), self.try_out(Trial::Check), self.try_out(Trial::Rehearsal));
+        tokio::join!(self.back_up(), self.try_out(Trial::Check), self.try_out(Trial::RestoreTest));
     }
 
     /// A trial stays due until its end is recorded, so a new leader makes it again.
@@ -122,9 +125,11 @@ impl ClusterBackups<'_> {
                         let outcome = check(&state, node_id).await.map_err(BackupError::report);
                         ControlRequest::from(EndClusterCheck { id, location, outcome })
                     }
-                    Trial::Rehearsal => {
-                        let outcome =
-                            self.rehearse(&manager, repository).await.map_err(BackupError::report);
+                    Trial::RestoreTest => {
+                        let outcome = self
+                            .test_restore(&manager, repository)
+                            .await
+                            .map_err(BackupError::report);
                         EndClusterRehearsal { id, location, outcome }.into()
                     }
                 }
@@ -144,13 +149,13 @@ impl ClusterBackups<'_> {
                 () = outdated => continue,
             };
             if let Err(err) = manager.control().answer(node_id, request).await {
-                tracing::debug!(%err, ?trial, "failed to record a trial of the cluster's backup");
+                tracing::debug!(%err, ?trial, "failed to record a test of the cluster's backup");
             }
         }
     }
 
     /// Reads the last backup that the cluster knows of, as `swarm restore --dry-run` does.
-    async fn rehearse(
+    async fn test_restore(
         &self,
         manager: &ManagerHandle,
         repository: &Repository,
@@ -167,13 +172,15 @@ impl ClusterBackups<'_> {
             };
             let Err(err) = Box::pin(self.restore(from, None)).await else { return Ok(()) };
             attempts += 1;
-            // A concurrent backup may have removed the rehearsed one, or moved its data. So this
+            // A concurrent backup may have removed the one being tested, or moved its data. So this
             // waits for it to end, and retries if there is a newer backup.
             let running = wanted(&manager.store().view());
             while running.is_some() && wanted(&manager.store().view()) == running {
                 sleep(PERIOD).await;
             }
-            if attempts == REHEARSAL_ATTEMPTS_MAX || last(&manager.store().view()) == last(&state) {
+            if attempts == RESTORE_TEST_ATTEMPTS_MAX
+                || last(&manager.store().view()) == last(&state)
+            {
                 return Err(BackupError::Restore(err));
             }
         }
@@ -284,7 +291,7 @@ impl ClusterBackups<'_> {
     }
 }
 
-async fn check(state: &State, node_id: NodeId) -> Result<CheckVerdict, BackupError> {
+async fn check(state: &State, node_id: NodeId) -> Result<CheckOutcome, BackupError> {
     let order = order(state, node_id)?;
     let credentials = state.credentials_of(&order.policy.repository)?;
     Ok(cluster_backup::check(order, &credentials).await?)

@@ -6,15 +6,15 @@
 //! # Modules
 //!
 //! * [`main`] runs the process, and `process` starts and stops all its parts.
-//! * [`Lifecycle`] founds, joins, resumes and leaves a cluster, follows promotion and demotion, and
-//!   renews the node's certificate. `lifecycle/state.rs` holds the one state that the API and both
-//!   ports read. `lifecycle/keys.rs` seals the keys of a manager, and `lifecycle/recovery.rs` makes
-//!   a manager the only one of its cluster (docs/guides/recovery.md).
+//! * [`Lifecycle`] creates, joins, resumes and leaves a cluster, follows promotion and demotion,
+//!   and renews the node's certificate. `lifecycle/state.rs` holds the one state that the API and
+//!   both ports read. `lifecycle/keys.rs` seals the keys of a manager, and `lifecycle/recovery.rs`
+//!   makes a manager the only one of its cluster (docs/guides/recovery.md).
 //! * [`Machine`] is everything that the lifecycle needs from its machine. `linux` implements it
 //!   with QUIC, the engine and the overlay, and the simulation has an implementation of its own.
 //! * `linux/events.rs` passes the events of the manager to the node's history.
-//! * `linux/disk` keeps the last room of the disk for data, and never touches a volume.
-//!   `reserve.rs` sets room aside for the start of the node.
+//! * `linux/disk` reserves the last free disk space for application data, and never touches a
+//!   volume. `reserve.rs` reserves disk space so that the node can start on a full disk.
 //! * `audit` says whether this manager records requests, and sends its audit log to receivers.
 //! * `heap` returns freed buffers to the kernel.
 //! * `config` describes the flags and `daemon.json` in one table. See docs/reference/daemon.md.

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_agent::{AgentClock, AgentDisk, AgentHandle, FileDisk, NetworkSink, TaskRuntime};
 use shoal_manager::manager::{Host, RandomIds, SystemClock};
-use shoal_model::node::DiskShortage;
-use shoal_model::session::ManagerPeer;
+use shoal_model::cluster::node::DiskShortage;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::volume::{BtrfsSupport, Programs};
 use shoal_model::{ClusterId, NodeDescription, NodeId, Resources};
 use shoal_raft::{Disk, Placement, RealDisk};
@@ -95,21 +95,21 @@ pub trait Machine: Send + Sync + 'static {
     }
 
     /// Holds the agent's assignments.
-    fn agent_disk(&self, folder: &Path) -> Arc<dyn AgentDisk> {
-        Arc::new(FileDisk::new(folder))
+    fn agent_disk(&self, directory: &Path) -> Arc<dyn AgentDisk> {
+        Arc::new(FileDisk::new(directory))
     }
 
     /// Holds one file of the agent's last network state.
-    fn network_disk(&self, folder: &Path, name: &str) -> Arc<dyn AgentDisk> {
-        Arc::new(FileDisk::hasty(folder, name))
+    fn network_disk(&self, directory: &Path, name: &str) -> Arc<dyn AgentDisk> {
+        Arc::new(FileDisk::hasty(directory, name))
     }
 
     /// Empties all of the agent's disks.
     ///
     /// # Errors
     /// Any error from the file system.
-    fn clear_agent_disks(&self, folder: &Path) -> io::Result<()> {
-        std::fs::remove_dir_all(folder)
+    fn clear_agent_disks(&self, directory: &Path) -> io::Result<()> {
+        std::fs::remove_dir_all(directory)
     }
 
     /// The time for the manager and for certificates.
@@ -163,8 +163,8 @@ pub struct PortOptions {
     pub control: Arc<dyn RpcHandler>,
     /// The managers to call. Until the node has had a session, they are those of its join.
     pub managers: KnownManagers,
-    /// Only these may call the bulk port, except for pieces of images. Those of the join are not
-    /// among them by themselves, because one may have been demoted since.
+    /// Only these may call the bulk port, except for pieces of images. The managers known from the
+    /// join are not included automatically, because one may have been demoted since.
     pub trusted_managers: KnownManagers,
 }
 

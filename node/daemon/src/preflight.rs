@@ -4,7 +4,7 @@ use crate::config::{Config, Invocation};
 use crate::linux::{default_mesh_port, disk_shortage};
 use crate::options::{DaemonOptions, Program};
 use shoal_model::cluster::DEFAULT_DATA_PATH_PORT;
-use shoal_model::node::DiskShortage;
+use shoal_model::cluster::node::DiskShortage;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 

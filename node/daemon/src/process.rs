@@ -4,7 +4,7 @@
 //! control port; one small runtime for the bulk port, so that a transfer never delays a heartbeat.
 
 use crate::config::{Config, ConfigError, Invocation};
-use crate::lifecycle::{Lifecycle, NodeRecord, agent_folder};
+use crate::lifecycle::{Lifecycle, NodeRecord, agent_directory};
 use crate::linux::{
     DiskWatch, LinuxMachine, MemoryWatch, OverlaySettings, ThisNode, proxy_handle, release_floating,
 };
@@ -24,8 +24,8 @@ use shoal_engine::info::MountPoint;
 use shoal_engine::{ContainerDefaults, EngineHandle, EngineOptions, Event, EventType, ListFilter};
 use shoal_history::requests::RequestRecorder;
 use shoal_history::usage::Recorder;
-use shoal_model::error::chain;
-use shoal_model::id::BootId;
+use shoal_model::primitives::error::chain;
+use shoal_model::primitives::id::BootId;
 use shoal_overlay_net::local::reserve_ports;
 use shoal_overlay_net::probe::PROBE_PORT;
 use shoal_overlay_net::{FloatingHandle, InstanceTag};
@@ -178,8 +178,8 @@ pub fn proxy_main(listeners: [RawFd; 2]) -> ExitCode {
 
 /// Runs `shoal proxy-keeper`.
 pub fn proxy_keeper_main(run_root: PathBuf, access_log: PathBuf) -> ExitCode {
-    let args = shoal_ingress::KeeperArgs { run_root, access_log };
-    logged("proxy-keeper", || shoal_ingress::keeper_main(args))
+    let args = shoal_ingress::SupervisorArgs { run_root, access_log };
+    logged("proxy-keeper", || shoal_ingress::supervisor_main(args))
 }
 
 fn logged(name: &str, main: impl FnOnce() -> std::io::Result<()>) -> ExitCode {
@@ -244,9 +244,8 @@ async fn only_stop_containers(options: &DaemonOptions) -> Result<(), DaemonError
     stopped.map_err(DaemonError::StopContainers)
 }
 
-/// Ends the proxy for good, and releases the floating addresses. The machine may stay on, and
-/// without a daemon it could not release them later, so it would take visitors away from their next
-/// holder.
+/// Ends the proxy for good, and releases the floating IPs. The machine may stay on, and without a
+/// daemon it could not release them later, so it would take traffic away from their next owner.
 async fn stop_serving(floating: &FloatingHandle, proxy: &shoal_ingress::ProxyHandle) {
     release_floating(floating).await;
     proxy.stop().await;
@@ -270,7 +269,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         stopped.map_err(DaemonError::Engine)?;
     }
     let overlay = OverlaySettings::new(options, options.engine.exe.clone());
-    let spread = Spread::new(engine.clone(), options.spread, &agent_folder(data_root));
+    let spread = Spread::new(engine.clone(), options.spread, &agent_directory(data_root));
     let (tunnels, tunnel_clients) = TaskTunnels::new(engine.clone());
     let disk = DiskWatch::new(data_root, options.min_free_disk_percent).await;
     let proxy = proxy_handle(&options.engine, &engine);
@@ -291,7 +290,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         runtime: tokio::runtime::Handle::current(),
     };
     let this_node = ThisNode { responder, tunnels };
-    let rehearsals = shoal_agent::EngineRuntime::new(
+    let restore_tests = shoal_agent::EngineRuntime::new(
         engine.clone(),
         &options.engine.run_root.join("rehearsals"),
     );
@@ -303,7 +302,7 @@ async fn start(options: &DaemonOptions) -> Result<(Arc<Daemon>, TunnelClients), 
         spread: spread.clone(),
         volume_supervisor: shoal_volumes::VolumeSupervisor::new(
             engine.clone(),
-            rehearsals.with_spread(spread.clone()),
+            restore_tests.with_spread(spread.clone()),
         ),
         this_node: this_node.clone(),
         overlay,
@@ -368,7 +367,7 @@ async fn run(
     backing_up.abort();
     lifecycle.interrupt();
     let ending = ending(&signals, last).await;
-    leave_entrance(&daemon, ending).await;
+    leave_ingress(&daemon, ending).await;
     stop_containers(&daemon, last, ending).await;
     stop.cancel();
     let served = serving.await;
@@ -440,8 +439,8 @@ fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {
     shoal_spawn::spawn(async move { daemon.backups().run().await })
 }
 
-/// Warns of containers that have a dead socket mounted, because its daemon had no keeper or both
-/// were killed.
+/// Warns of containers that have a dead socket mounted, because its daemon had no `socket-keeper`
+/// or both were killed.
 async fn warn_of_lost_sockets(engine: &EngineHandle, sockets: &[SocketFile]) {
     let running = engine.list_shared(ListFilter::default()).await.unwrap_or_default();
     for container in running.iter().filter(|container| container.state.pid != 0) {
@@ -480,15 +479,15 @@ async fn ending(signals: &Signals, options: &DaemonOptions) -> Ending {
     }
 }
 
-/// Has the visitors sent to other nodes, if this node's proxy ends too. Everything here still works
+/// Moves traffic to other nodes if this node's proxy stops too. Everything here still works
 /// meanwhile.
-async fn leave_entrance(daemon: &Daemon, ending: Ending) {
+async fn leave_ingress(daemon: &Daemon, ending: Ending) {
     let state = daemon.engine.overlay().map(|overlay| overlay.state());
     let is_followed =
         state.is_some_and(|state| state.proxy.own.as_ref().is_some_and(|own| own.is_followed));
     if is_followed && ending != Ending::Daemon {
         service::notify_stopping_containers();
-        daemon.lifecycle.leave_entrance().await;
+        daemon.lifecycle.leave_ingress().await;
     }
 }
 

@@ -1,7 +1,8 @@
-//! Room that a node sets aside, so that it can start on a full disk. Everything here blocks.
+//! Disk space that a node reserves, so that it can start on a full disk. Everything here blocks.
 //!
-//! The reserve is a row of folders, each with some blocks and inodes. It is given up piece by piece
-//! and as late as possible, because whatever has filled the disk would take that room too.
+//! The reserve is a series of directories, each with some blocks and inodes. It is released piece
+//! by piece and as late as possible, because whatever has filled the disk would use up that space
+//! too.
 
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
@@ -35,15 +36,15 @@ impl Reserve {
     }
 
     /// Makes the missing pieces, as far as the disk can spare them.
-    pub(crate) fn fill(&self, has_room: impl Fn() -> bool) {
+    pub(crate) fn fill(&self, has_space: impl Fn() -> bool) {
         let is_whole = |piece: &Path| {
             piece.join("0").metadata().is_ok_and(|it| it.blocks() * 512 >= PIECE_BYTES)
         };
-        // On a tiny disk, the reserve must not be what makes room short.
+        // On a tiny disk, the reserve must not be the reason that space runs low.
         let bytes = statvfs(&self.0).map_or(0, |it| it.blocks().saturating_mul(it.fragment_size()));
         let wanted =
             self.pieces().take(usize::try_from(bytes / 16 / PIECE_BYTES).unwrap_or(usize::MAX));
-        make_all(wanted.filter(|piece| !is_whole(piece)).take_while(|_| has_room()));
+        make_all(wanted.filter(|piece| !is_whole(piece)).take_while(|_| has_space()));
     }
 
     /// Frees what the daemon and its tasks need to start, if the disk lacks it.
@@ -95,7 +96,7 @@ impl Drop for Loan {
 
 fn make_all(mut pieces: impl Iterator<Item = PathBuf>) {
     if let Err(err) = pieces.try_for_each(|piece| make(&piece)) {
-        tracing::debug!(%err, "the reserve of the disk is not whole");
+        tracing::debug!(%err, "failed to reserve all of the emergency disk space");
     }
 }
 

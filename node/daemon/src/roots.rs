@@ -1,7 +1,7 @@
 //! The daemon's directories. Docker's own are never written to, except for one subdirectory.
 
 use shoal_atomic_file::{Durability, state};
-use shoal_model::level::{BASELINE, FEATURE_LEVEL};
+use shoal_model::cluster::level::{BASELINE, FEATURE_LEVEL};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -69,7 +69,7 @@ pub(crate) fn check_format(data_root: &Path) -> Result<(), FormatError> {
         // checksum. So that file was lost, and is written again.
         Err(_) if state::has_checksum(&id) => {
             state::note_damage(&path);
-            tracing::warn!(path = %path.display(), "the mark of the data's format was lost");
+            tracing::warn!(path = %path.display(), "the data root's format marker was lost");
             return mark(data_root, &path).map_err(|err| failed("write", err));
         }
         // Every version has written the engine's id, so a data root with an id and no `format` file

@@ -2,7 +2,7 @@
 
 use crate::options::{DaemonOptions, Host};
 use shoal_api::{BindError, Listener, SocketFile};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::fs::{File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};

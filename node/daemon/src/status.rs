@@ -8,15 +8,15 @@ use shoal_api::LocalState;
 use shoal_engine::info::HealthStatus;
 use shoal_engine::{ContainerInfo, ContainerStatus, EngineHandle, ListFilter, Owner};
 use shoal_manager::ManagerHandle;
-use shoal_manager::conditions::{Cure, cure, meaning, replicas};
 use shoal_model::access::{Access, Role};
-use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
-use shoal_model::error::chain;
-use shoal_model::rank::{MemoryKill, Shortage};
-use shoal_model::relocation::REGROUP_COMMAND;
+use shoal_model::messages::relocation::REGROUP_COMMAND;
+use shoal_model::monitoring::condition::{Condition, ConditionKind as Kind, Severity, Subject};
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::task::priority::{MemoryKill, Shortage};
 use shoal_model::{NodeId, NodeState, Timestamp};
 use shoal_rules::access::{concerns, worded_for};
+use shoal_rules::conditions::{Cure, cure, meaning, replicas};
 use shoal_rules::problems::{affected, group};
 use shoal_store::State;
 use shoal_wire::v1::status::{self as wire, Count, CureKind, Scope, Status, StatusHealth};
@@ -32,8 +32,8 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// a new leader.
 const SEARCH_MAX: Duration = Duration::from_secs(3);
 /// A manager finds a leader or the lost quorum within this time, unless an election is stuck.
-const VERDICT_WAIT_MAX: Duration = Duration::from_secs(8);
-const VERDICT_PERIOD: Duration = Duration::from_millis(50);
+const OUTCOME_WAIT_MAX: Duration = Duration::from_secs(8);
+const OUTCOME_PERIOD: Duration = Duration::from_millis(50);
 /// A kill for lack of memory is shown for this long.
 const KILL_AGE_MAX: Duration = Duration::from_secs(3_600);
 
@@ -97,12 +97,12 @@ impl Reporter {
 
     pub(crate) async fn status(&self, access: &Access) -> Result<Status, RpcError> {
         if let Ok((manager, node_id)) = self.lifecycle.state().require_manager() {
-            let deadline = Instant::now() + VERDICT_WAIT_MAX;
+            let deadline = Instant::now() + OUTCOME_WAIT_MAX;
             while manager.leader().is_none()
                 && manager.lost_quorum().is_none()
                 && Instant::now() < deadline
             {
-                sleep(VERDICT_PERIOD).await;
+                sleep(OUTCOME_PERIOD).await;
             }
             let lost_quorum = manager.lost_quorum().map(|it| self.blame_address(it));
             let own = lost_quorum.or_else(|| self.misplaced(&manager, node_id));
@@ -285,7 +285,7 @@ fn of_cluster(
         let seen = affected(&state, condition).into_iter().filter(|it| access.sees(it.stack()));
         Vec::from_iter(BTreeSet::from_iter(seen.map(|service| service.id.to_string())))
     };
-    // Without a leader nothing can be changed, so no cure is offered.
+    // Without a leader nothing can be changed, so no fix is suggested.
     let offered = |condition: &Condition| {
         let found = leader.and_then(|_| cure(&state, condition));
         found.filter(|it| *it != Cure::Prune || access.sees(None))
@@ -363,7 +363,7 @@ fn write_cure(cure: Cure) -> wire::Cure {
     let kind = match cure {
         Cure::BackUp => CureKind::BackUp,
         Cure::SetUpBackups => CureKind::SetUpBackups,
-        Cure::Rehearse => CureKind::Rehearse,
+        Cure::TestRestore => CureKind::TestRestore,
         Cure::CheckRepository => CureKind::CheckRepository,
         Cure::AcknowledgeFailover => CureKind::AcknowledgeFailover,
         Cure::RenewCertificate => CureKind::RenewCertificate,

@@ -1,7 +1,7 @@
 //! Remembers the memory that the latest builds of this node have needed. It writes no file.
 
 use parking_lot::Mutex;
-use shoal_model::readings::BUILDS_MAX;
+use shoal_model::monitoring::readings::BUILDS_MAX;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The remembered memory need shrinks by at most an eighth at each build, because that build's
@@ -24,7 +24,7 @@ impl BuildNeeds {
         }
     }
 
-    /// The needs as a [`shoal_model::readings::MemoryReading`] has them.
+    /// The needs as a [`shoal_model::monitoring::readings::MemoryReading`] has them.
     pub fn all(&self) -> BTreeMap<String, i64> {
         self.0.lock().iter().map(|(name, bytes)| (name.clone(), bytes.cast_signed())).collect()
     }

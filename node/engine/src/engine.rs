@@ -43,7 +43,7 @@ impl Engine {
     pub(crate) async fn start(options: EngineOptions) -> Result<Self> {
         let policy = Arc::new(Policy::load(options.containers.clone())?);
         let containers_dir = options.data_root.join("containers");
-        make_folders(&options)?;
+        make_directories(&options)?;
         let images = open_images(&options).await?;
         let volume_dir = VolumeDir::open(options.data_root.join("volumes"))?;
         let volumes = volume_dir.load()?;
@@ -179,10 +179,10 @@ impl Engine {
     }
 }
 
-/// Where Docker looks for the authorities of single registries: `HOST[:PORT]/*.crt`.
+/// Where Docker looks for the CA certificates of individual registries: `HOST[:PORT]/*.crt`.
 const REGISTRY_CERTS_DIR: &str = "/etc/docker/certs.d";
 
-fn make_folders(options: &EngineOptions) -> Result<()> {
+fn make_directories(options: &EngineOptions) -> Result<()> {
     disk::create_dir_all(&options.data_root, 0o711)?;
     // These directories are private, because images and containers can create set-user-ID programs
     // and device nodes in them.

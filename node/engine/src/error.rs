@@ -1,7 +1,7 @@
 //! Errors, worded for the user. Texts follow Docker's, so that tools that match on them work.
 
 use shoal_model::ContainerId;
-pub(crate) use shoal_model::error::chain;
+pub(crate) use shoal_model::primitives::error::chain;
 use std::net::IpAddr;
 use std::path::PathBuf;
 

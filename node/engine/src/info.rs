@@ -6,8 +6,8 @@ use crate::config::owner::Owner;
 use crate::config::{ContainerConfig, ContainerPort, NetworkMode};
 use crate::event::Event;
 use serde::{Deserialize, Serialize};
-use shoal_model::host_path::is_of_system;
-use shoal_model::rank::{MemoryKill, Rank};
+use shoal_model::storage::host_path::is_of_system;
+use shoal_model::task::priority::{MemoryKill, Priority};
 use shoal_model::{ContainerId, Labels, Timestamp};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -126,8 +126,8 @@ pub struct ContainerState {
     pub oom_killed: bool,
     /// The last out-of-memory kill of any of the container's processes, in its present or last run.
     pub memory_kill: Option<MemoryKill>,
-    /// Whether the last run did not end by itself or on request: its lease ran out, the daemon
-    /// ended it, or its shim or machine is gone.
+    /// Whether the last run neither exited on its own nor was stopped on request: its lease ran
+    /// out, the daemon ended it, or its shim or machine is gone.
     pub interrupted: bool,
     /// Whether the last run was interrupted because its fencing deadline was not renewed.
     pub fenced: bool,
@@ -204,7 +204,8 @@ impl MountPoint {
             }
     }
 
-    /// Whether it is a volume with a copy of project files, which come from the image `image_id`.
+    /// Whether it is a volume with a copy of an uploaded bind mount, which comes from the image
+    /// `image_id`.
     pub fn is_project_copy(&self) -> bool {
         self.kind == MountPointKind::Volume && !self.image_id.is_empty()
     }
@@ -308,19 +309,19 @@ pub struct ContainerInfo {
 
 /// A container's rank. It is derived and never stored, so containers that older versions created
 /// have one too.
-pub(crate) fn rank(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<Rank> {
+pub(crate) fn rank(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<Priority> {
     match config.owner {
-        Owner::User => config.is_build_step.then_some(Rank::Chore),
-        Owner::Rehearsal | Owner::StackBuild => Some(Rank::Chore),
-        Owner::Task(_) if mounts.iter().any(MountPoint::holds_data) => Some(Rank::WithData),
-        Owner::Task(_) => Some(Rank::WithoutData),
+        Owner::User => config.is_build_step.then_some(Priority::Chore),
+        Owner::RestoreTest | Owner::StackBuild => Some(Priority::Chore),
+        Owner::Task(_) if mounts.iter().any(MountPoint::holds_data) => Some(Priority::WithData),
+        Owner::Task(_) => Some(Priority::WithoutData),
     }
 }
 
 impl ContainerInfo {
-    /// The container's rank, which decides who gives way first when resources run short. A
-    /// standalone container has none, unless it is a build step.
-    pub fn rank(&self) -> Option<Rank> {
+    /// The container's priority (`rank`), which determines what is killed or throttled first when
+    /// resources run short. A standalone container has none, unless it is a build step.
+    pub fn rank(&self) -> Option<Priority> {
         rank(&self.config, &self.mounts)
     }
 

@@ -98,7 +98,7 @@ pub use shoal_runtime::{
 };
 pub use volume::btrfs;
 pub use volume::gates::{Gate, VolumeRun};
-pub use volume::marks::Stamp;
+pub use volume::marks::GenerationMarker;
 pub use volume::staging::{LocalVolume, StagedVolume, VolumeStage};
 
 /// The running program, even after an upgrade has replaced its file. A daemon starts helpers of its

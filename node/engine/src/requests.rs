@@ -197,7 +197,7 @@ pub struct ArchivePutOptions {
 }
 
 /// Is shown each event of an engine. Containers wait for it, so it must never block.
-pub type EventTap = Box<dyn Fn(&std::sync::Arc<shoal_model::event::Event>) + Send>;
+pub type EventTap = Box<dyn Fn(&std::sync::Arc<shoal_model::monitoring::event::Event>) + Send>;
 
 /// Which events are wanted.
 #[derive(Debug, Clone, Default)]

@@ -13,7 +13,7 @@ const PATTERN_BYTES_MAX: usize = 1_024;
 const PROGRAM_BYTES_MAX: usize = 1 << 20;
 const BATCH_LINES_MAX: usize = 256;
 
-/// Keeps any number of searches from taking more than one processor from the node's containers.
+/// Keeps any number of searches from taking more than one CPU from the node's containers.
 static SEARCHING: Semaphore = Semaphore::const_new(1);
 
 /// The lines of a log.

@@ -14,7 +14,7 @@ use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// The size limit of each file of a lane.
+/// The size limit of each file of a file series.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = 512 << 10;
 /// Follows a record's own fields. Eight hexadecimal digits and [`LINE_END`] come after it.
 const CHECKSUM_FIELD: &str = r#","crc":""#;
@@ -60,7 +60,7 @@ impl Lane {
             Some((file, bytes)) if bytes + needed < SEGMENT_BYTES_MAX => (file, bytes),
             full => {
                 full.filter(|_| self.is_durable).map_or(Ok(()), |(file, _)| file.sync_data())?;
-                self.open_with_room(needed)?
+                self.open_with_space(needed)?
             }
         };
         self.is_synced = false;
@@ -69,7 +69,7 @@ impl Lane {
         Ok(())
     }
 
-    fn open_with_room(&self, needed: u64) -> io::Result<(File, u64)> {
+    fn open_with_space(&self, needed: u64) -> io::Result<(File, u64)> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
         let segments = segments(&self.directory)?;
         let (number, bytes) = match segments.last() {
@@ -89,7 +89,7 @@ impl Lane {
     }
 }
 
-/// The files of a lane with their numbers, oldest first.
+/// The files of a file series with their numbers, oldest first.
 pub(crate) fn segments(directory: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
     let entries = match fs::read_dir(directory) {
         Err(err) if err.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

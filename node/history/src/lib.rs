@@ -59,8 +59,10 @@ mod tests {
             message::<crate::audit::Query>("AuditQuery"),
             message::<crate::audit::Page>("AuditPage"),
             message::<crate::audit::LogState>("AuditState"),
-            message::<shoal_model::failed_requests::FailedRequest>("FailedRequest"),
-            message::<shoal_model::failed_requests::ReadFailedRequests>("ReadFailedRequests"),
+            message::<shoal_model::route::failed_requests::FailedRequest>("FailedRequest"),
+            message::<shoal_model::route::failed_requests::ReadFailedRequests>(
+                "ReadFailedRequests",
+            ),
         ];
         check("usage", &messages);
     }

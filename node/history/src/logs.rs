@@ -4,8 +4,8 @@
 
 use parking_lot::Mutex;
 use shoal_engine::RemovedLog;
-use shoal_model::node::DiskShortage;
-use shoal_model::time::ClockWatch;
+use shoal_model::cluster::node::DiskShortage;
+use shoal_model::primitives::time::ClockWatch;
 use shoal_model::{ContainerId, ServiceId, TaskId, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, DirBuilder};

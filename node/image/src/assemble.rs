@@ -18,8 +18,8 @@ use crate::manifest::{
 use crate::store::{Hold, ImageLease, ImageStore, Inner, ResolveError};
 use serde::Serialize;
 use serde_json::Value;
-use shoal_model::digest::{DOCUMENT_BYTES_MAX, Digest};
-use shoal_model::hash::sha256;
+use shoal_model::image::digest::{DOCUMENT_BYTES_MAX, Digest};
+use shoal_model::image::hash::sha256;
 use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -8,8 +8,8 @@ use crate::manifest::{
 use crate::store::{Hold, Inner};
 use crate::variants::{SUBJECT_ANNOTATION, Variant};
 use serde::Serialize;
-use shoal_model::digest::Digest;
-use shoal_model::hash::sha256;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::hash::sha256;
 use std::io::Read as _;
 use std::sync::Arc;
 

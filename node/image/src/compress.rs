@@ -1,10 +1,10 @@
-//! Compresses a layer on all processors. The bytes depend only on the layer, not on the number of
+//! Compresses a layer on all CPUs. The bytes depend only on the layer, not on the number of
 //! threads.
 
 use crate::content::{BlobStage, Content, ContentError, StagedBlob};
 use flate2::{Compress, FlushCompress};
-use shoal_model::digest::{Algorithm, Digest};
-use shoal_model::hash::Hasher;
+use shoal_model::image::digest::{Algorithm, Digest};
+use shoal_model::image::hash::Hasher;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;

@@ -3,8 +3,8 @@
 //! Everything is made under `tmp/`, synced, and renamed into place. Anything in place is complete;
 //! anything under `tmp/` after a crash is garbage.
 
-use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest};
-use shoal_model::hash::{Hasher, sha256};
+use shoal_model::image::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest};
+use shoal_model::image::hash::{Hasher, sha256};
 use shoal_tree::disk::{Pace, WRITE_BACK_BYTES, is_disk_full, start_write_back};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};

@@ -6,8 +6,8 @@ use crate::registry::{Registry, RegistryAuth};
 use crate::store::ImageStore;
 use crate::variants::Stored;
 use shoal_http::Reach;
-use shoal_model::digest::Digest;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
 use shoal_model::spec::Platform;
 
 /// The image that a name currently resolves to in its registry.

@@ -9,7 +9,7 @@ use crate::progress::{LayerState, ProgressSink};
 use crate::registry::{Registry, RegistryError};
 use crate::store::ImageStore;
 use futures_util::future::try_join_all;
-use shoal_model::digest::Digest;
+use shoal_model::image::digest::Digest;
 use shoal_tree::unpack::UnpackError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -4,10 +4,10 @@ use crate::config::HistoryLine;
 use oci_spec::image::ImageConfiguration;
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
-use shoal_model::digest::Digest;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::image::stack_images::STACK_FIELD;
 use shoal_model::spec::Platform;
-use shoal_model::stack_images::STACK_FIELD;
 use std::path::PathBuf;
 use std::sync::Arc;
 

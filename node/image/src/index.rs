@@ -8,9 +8,9 @@ use crate::content::{Content, ContentError, TmpPath};
 use crate::image::Layer;
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::{Durability, state};
-use shoal_model::digest::Digest;
-use shoal_model::hash::sha256;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::hash::sha256;
+use shoal_model::image::reference::Reference;
 use shoal_tree::disk::is_disk_full;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -245,7 +245,7 @@ impl Index {
         let shrinks = || fs::metadata(&path).is_ok_and(|old| old.len() > bytes.len() as u64);
         let staged = match stage() {
             // The user must be able to remove images when the disk is full. Deleting the previous
-            // list makes room, and it was about to be replaced anyway.
+            // list frees space, and it was about to be replaced anyway.
             Err(err) if is_disk_full(&err) && shrinks() => {
                 fs::remove_file(content.root().join(BEFORE_FILE))
                     .or(Err(err))

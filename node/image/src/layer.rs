@@ -6,8 +6,8 @@
 use crate::content::{BlobStage, Content, ContentError, StagedBlob, TmpPath};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use shoal_model::digest::{Algorithm, Digest};
-use shoal_model::hash::Hasher;
+use shoal_model::image::digest::{Algorithm, Digest};
+use shoal_model::image::hash::Hasher;
 use shoal_tree::compression::{Compression, magic};
 use shoal_tree::disk::READ_BYTES;
 use shoal_tree::unpack::{UnpackError, UnpackLimits, Unpacked, unpack};

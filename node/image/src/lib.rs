@@ -86,9 +86,9 @@ pub use registry_settings::{InvalidAddress, Mirror, RegistrySettings, SharedRegi
 pub use remote::{Blob, RemoteImage};
 pub use removal::{Removal, RemoveError};
 pub use shoal_http::Reach;
-pub use shoal_model::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest, DigestError};
-pub use shoal_model::hash::{Hasher, sha256};
-pub use shoal_model::reference::{
+pub use shoal_model::image::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest, DigestError};
+pub use shoal_model::image::hash::{Hasher, sha256};
+pub use shoal_model::image::reference::{
     LAYOUT_SCHEME, PATH_CHARS_MAX, Reference, ReferenceError, TAG_CHARS_MAX,
 };
 pub use store::{

@@ -8,9 +8,9 @@ use oci_spec::image::ImageConfiguration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shoal_model::Timestamp;
-use shoal_model::digest::Digest;
-use shoal_model::project_files::ANY_ARCHITECTURE;
+use shoal_model::image::digest::Digest;
 use shoal_model::spec::Platform;
+use shoal_model::storage::uploaded_mount::ANY_ARCHITECTURE;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -382,7 +382,7 @@ mod tests {
     fn a_variant_gets_the_best_manifest_that_it_can_run() {
         let entry = |variant: &str| {
             let platform = json!({ "os": "linux", "architecture": "arm", "variant": variant });
-            json!({ "digest": shoal_model::hash::sha256(variant), "platform": platform })
+            json!({ "digest": shoal_model::image::hash::sha256(variant), "platform": platform })
         };
         let chosen = |variants: &[&str], wanted: &str| {
             let manifests: Value = variants.iter().copied().map(entry).collect();

@@ -1,6 +1,6 @@
 //! Progress reports of a pull, a push or a load.
 
-use shoal_model::digest::Digest;
+use shoal_model::image::digest::Digest;
 use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;

@@ -6,10 +6,10 @@ use crate::create::{CreateError, NewImage, Role};
 use crate::feed::ChunkReader;
 use crate::image::{Image, machine_of};
 use crate::store::ImageStore;
-use shoal_model::project_files::{ANY_ARCHITECTURE, BYTES_MAX, CONTENT, ENTRIES_MAX};
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
+use shoal_model::image::stack_images::{STACK_FIELD, stack_of};
 use shoal_model::spec::Platform;
-use shoal_model::stack_images::{STACK_FIELD, stack_of};
+use shoal_model::storage::uploaded_mount::{ANY_ARCHITECTURE, BYTES_MAX, CONTENT, ENTRIES_MAX};
 use shoal_tree::{Entry, Kind, read_archive, tar_stream};
 use std::io;
 use tokio::io::AsyncRead;
@@ -54,7 +54,7 @@ fn plain(entry: Entry) -> io::Result<Entry> {
     let is_ordinary = matches!(entry.kind, Kind::File | Kind::Directory | Kind::Symlink);
     if !is_inside || !is_ordinary || entry.sparse.is_some() {
         return Err(io::Error::other(format!(
-            "`{}` is no ordinary file, folder or symbolic link below `{CONTENT}`",
+            "`{}` is not a regular file, directory or symbolic link below `{CONTENT}`",
             entry.path.escape_ascii()
         )));
     }

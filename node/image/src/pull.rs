@@ -9,8 +9,8 @@ use crate::progress::ProgressSink;
 use crate::registry::{Fetched, Registry, RegistryAuth, RegistryError};
 use crate::store::{ImageStore, ImageStoreOptions, ResolveError, layer_names};
 use shoal_http::Reach;
-use shoal_model::digest::Digest;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
 use shoal_model::spec::Platform;
 use std::sync::Arc;
 
@@ -111,7 +111,7 @@ impl ImageStore {
                 Err(err) => Err(err.into()),
             };
             let Err(err) = &pulled else { return pulled };
-            tracing::warn!(%mirror, err = shoal_model::error::chain(err), "mirror could not serve the image");
+            tracing::warn!(%mirror, err = shoal_model::primitives::error::chain(err), "mirror could not serve the image");
         }
         let source =
             Registry::connect_host(options, reference.registry(), reference, auth.as_ref()).await?;

@@ -9,8 +9,8 @@ use crate::content::{Content, ContentError, sync_dir};
 use crate::index::{INDEX_FILE, ImageRecord, Index};
 use crate::manifest::{Document, ParsedConfig, layers_of};
 use crate::verify::Verified;
-use shoal_model::digest::DOCUMENT_BYTES_MAX;
-use shoal_model::digest::{Algorithm, Digest};
+use shoal_model::image::digest::DOCUMENT_BYTES_MAX;
+use shoal_model::image::digest::{Algorithm, Digest};
 use shoal_tree::LAYER_BYTES_MAX;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -71,7 +71,7 @@ pub(crate) fn rebuild(content: &Content, reason: &str) -> Result<Index, ContentE
         reason,
         images = index.images.len(),
         names = named,
-        "the list of images was damaged: it was set aside and rebuilt from the stored content"
+        "the list of images was damaged: it was renamed, and rebuilt from the stored content"
     );
     Ok(index)
 }
@@ -81,7 +81,7 @@ fn put_aside(content: &Content, path: &Path) -> Result<PathBuf, ContentError> {
     let aside = content.root().join(format!("{DAMAGED_PREFIX}{now}"));
     // An empty file stands for a missing list, so that `info` warns of that too.
     let moved = if path.exists() { fs::rename(path, &aside) } else { fs::write(&aside, []) };
-    moved.map_err(|err| ContentError::io("set aside", path, err))?;
+    moved.map_err(|err| ContentError::io("rename", path, err))?;
     sync_dir(content.root())?;
     Ok(aside)
 }

@@ -14,8 +14,8 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde_json::Value;
 use shoal_http::Reach;
-use shoal_model::digest::{DOCUMENT_BYTES_MAX, Digest};
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::{DOCUMENT_BYTES_MAX, Digest};
+use shoal_model::image::reference::Reference;
 use shoal_model::spec::Platform;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -123,12 +123,12 @@ impl ImageStore {
         Ok(self.inner.content.read_document(digest)?)
     }
 
-    /// Stores a blob of at most `room` bytes, on which the caller has a hold.
+    /// Stores a blob of at most `space` bytes, on which the caller has a hold.
     async fn receive_blob(
         &self,
         layout: &Layout,
         digest: &Digest,
-        mut room: u64,
+        mut space: u64,
     ) -> Result<(), PullError> {
         if self.inner.content.has_blob(digest) {
             return Ok(());
@@ -141,8 +141,8 @@ impl ImageStore {
             while let Some(chunk) = chunks.blocking_recv() {
                 let chunk =
                     chunk.map_err(|err| ContentError::io("receive", expected.hex(), err))?;
-                let Some(rest) = room.checked_sub(chunk.len() as u64) else { break };
-                room = rest;
+                let Some(rest) = space.checked_sub(chunk.len() as u64) else { break };
+                space = rest;
                 stage.write(&chunk)?;
                 stage.write_back();
             }

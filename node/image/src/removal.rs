@@ -4,8 +4,8 @@ use crate::content::ContentError;
 use crate::image::Removed;
 use crate::index::{Index, KeepReason};
 use crate::store::{ImageLease, ImageStore, Inner, ResolveError};
-use shoal_model::digest::Digest;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ pub struct Removal {
     pub force: bool,
     /// Leave parents that have neither a name nor another use.
     pub keep_parents: bool,
-    /// The holders of leases that are stopped containers.
+    /// The lease owners that are stopped containers.
     pub stopped: BTreeSet<String>,
     /// Images that go only by force, and never as the parent of another. Each has the name of a
     /// service that needs it.
@@ -113,8 +113,7 @@ impl ImageStore {
 }
 
 impl ImageLease {
-    /// Ends the lease because its holder is gone for good. A retired image goes with its last
-    /// holder.
+    /// Ends the lease because its owner is gone for good. A retired image goes with its last owner.
     pub async fn release(self) {
         if !matches!(self.inner.index().standing(&self.image), KeepReason::Retired(_)) {
             return;
@@ -245,7 +244,7 @@ fn id_of<'a>(index: &'a Index, name: &Reference) -> Option<&'a Digest> {
     name.digest().map_or_else(|| index.names.get(name), |digest| index.pinned(digest))
 }
 
-/// A holder is a container's id, or words such as `a build`.
+/// A lease's owner is a container's id, or words such as `a build`.
 fn user(holder: &str, state: &str) -> String {
     if holder.contains(' ') { holder.to_owned() } else { format!("{state}container {holder:.12}") }
 }

@@ -9,8 +9,8 @@ use crate::image::Layer;
 use crate::layer::{SnapshotInfo, StagedLayer};
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::{Durability, state};
-use shoal_model::digest::Digest;
-use shoal_model::hash::sha256;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::hash::sha256;
 use shoal_tree::whiteouts::plain_directory;
 use std::ffi::OsStr;
 use std::fs;
@@ -154,7 +154,7 @@ impl Content {
         Ok(())
     }
 
-    /// A short path to a snapshot's tree: a mount option has room for one page.
+    /// A short path to a snapshot's tree: a mount option is limited to one page.
     pub(crate) fn short_link(&self, chain: &Digest) -> Result<PathBuf, ContentError> {
         let target = Path::new("../snapshots").join(chain.hex()).join("fs");
         let mut digits = LINK_DIGITS;

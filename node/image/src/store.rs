@@ -9,9 +9,9 @@ use crate::rebuild;
 use crate::verify::Verified;
 use nix::fcntl::{Flock, FlockArg};
 use parking_lot::Mutex;
-use shoal_model::digest::Digest;
-use shoal_model::reference::{Reference, ReferenceError};
-use shoal_model::stack_images::stack_of;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::{Reference, ReferenceError};
+use shoal_model::image::stack_images::stack_of;
 use shoal_spawn::semaphores::Semaphores;
 use shoal_tree::unpack::UnpackLimits;
 use std::collections::{BTreeMap, HashMap};
@@ -30,7 +30,7 @@ pub struct ImageStoreOptions {
     pub registries: crate::registry_settings::SharedRegistrySettings,
     /// Overrides [`LAYERS_AT_ONCE_MAX`].
     pub layers_at_once: Option<std::num::NonZeroU16>,
-    /// Extra certificate authorities as Docker keeps them: `<dir>/<host[:port]>/*.crt`.
+    /// Extra CA certificates as Docker keeps them: `<dir>/<host[:port]>/*.crt`.
     pub certs_dir: Option<PathBuf>,
     /// Limits for one layer.
     pub limits: UnpackLimits,
@@ -132,7 +132,7 @@ pub(crate) struct Inner {
     /// Limits the layers in progress, separately for each registry. So a slow registry, which any
     /// deployer can name, holds up no other.
     pub(crate) permits: Semaphores<Option<String>>,
-    /// One layer at a time is compressed, by all processors.
+    /// One layer at a time is compressed, by all CPUs.
     pub(crate) compressing: Arc<tokio::sync::Mutex<()>>,
     /// Held while the list changes and while rubbish is collected.
     writer: Mutex<()>,
@@ -150,7 +150,7 @@ pub(crate) struct Inner {
 struct Uses {
     /// Blobs and snapshots that are being brought in or are in use.
     holds: BTreeMap<Digest, usize>,
-    /// Image to the holders of its leases.
+    /// Maps each image to the owners of its leases.
     leases: BTreeMap<Digest, Vec<String>>,
 }
 
@@ -199,7 +199,7 @@ impl ImageStore {
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    /// Damaged image lists that were set aside and have not been removed yet. Blocks.
+    /// Damaged image lists that were renamed and have not been removed yet. Blocks.
     ///
     /// # Errors
     /// The directory can't be read.
@@ -546,7 +546,7 @@ impl Inner {
         }
     }
 
-    /// The holders of an image's leases.
+    /// The owners of an image's leases.
     pub(crate) fn holders(&self, id: &Digest) -> Vec<String> {
         self.uses.lock().leases.get(id).cloned().unwrap_or_default()
     }

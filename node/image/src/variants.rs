@@ -14,8 +14,8 @@ use crate::manifest::{
 use crate::store::{ImageStore, Inner, ResolveError};
 use bytes::Bytes;
 use serde_json::Value;
-use shoal_model::digest::Digest;
-use shoal_model::hash::sha256;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::hash::sha256;
 use shoal_model::spec::Platform;
 
 /// An index with more entries is not kept.

@@ -2,7 +2,7 @@
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use shoal_model::ingress::PROXY_USER_ID;
+use shoal_model::route::proxy::PROXY_USER_ID;
 use shoal_runtime::sandbox::Sandbox;
 use shoal_runtime::seccomp::{Condition, Filter};
 use std::io;

@@ -1,17 +1,17 @@
-//! The protocol between daemon, keeper and proxy, which may all be of different versions. It is
+//! The protocol between daemon, supervisor and proxy, which may all be of different versions. It is
 //! frozen.
 //!
 //! A frame is `u32 LE length of the body | kind | body`. Each request gets one reply, and an
 //! unknown one gets [`FAILED`].
 
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-/// The keeper's socket in the run root.
+/// The supervisor's socket in the run root.
 pub(crate) const SOCKET: &str = "proxy.sock";
-/// The messages of keeper and proxy, in the run root.
+/// The messages of supervisor and proxy, in the run root.
 pub(crate) const LOG: &str = "proxy.log";
 /// The empty directory in the run root that is the root of each proxy.
 pub(crate) const ROOT: &str = "proxy.root";
@@ -20,9 +20,10 @@ pub(crate) const ROOT: &str = "proxy.root";
 pub(crate) const STATE: u8 = 1;
 /// Reply with the encoded `ProxyCounters`.
 pub(crate) const COUNTERS: u8 = 2;
-/// The body is an encoded `Survey`. Reply with the encoded `SurveyAnswer`. A proxy of 0.1.0 does
+/// The body is an encoded `TrafficPoll`. Reply with the encoded `TrafficPollAnswer`.
+/// A proxy of 0.1.0 does
 /// not know this request.
-pub(crate) const SURVEY: u8 = 6;
+pub(crate) const TRAFFIC_POLL: u8 = 6;
 /// Close the listeners, and exit when the open connections have ended.
 pub(crate) const DRAIN: u8 = 3;
 /// Reply with one byte: 1 if a request is still in a task that a state has removed, and
@@ -130,6 +131,6 @@ mod tests {
         );
         assert_eq!(Frame::read(&mut &bytes[..], 2).await.unwrap().reason(), "no");
         assert!(Frame::read(&mut &bytes[..], 1).await.is_err());
-        assert_eq!([SURVEY, TAKE_FAILURES], [6, 17]);
+        assert_eq!([TRAFFIC_POLL, TAKE_FAILURES], [6, 17]);
     }
 }

@@ -1,8 +1,9 @@
-//! The daemon's side: starts a keeper while there are routes, and sends it each state.
+//! The daemon's side: runs a proxy supervisor (`proxy-keeper`) while there are routes, and sends it
+//! each state.
 
 use crate::frame::{
     BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, LOG, OUTDATED, PORT_TAKEN, PROBE_ROUTES,
-    REPLY_BYTES_MAX, ROOT, SOCKET, STATE, SURVEY, TAKE_FAILURES, TAKE_REQUESTS,
+    REPLY_BYTES_MAX, ROOT, SOCKET, STATE, TAKE_FAILURES, TAKE_REQUESTS, TRAFFIC_POLL,
 };
 use crate::orphans::{self, Orphan};
 use crate::proxies::ANSWER_TIMEOUT;
@@ -11,11 +12,11 @@ use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shoal_backoff::Backoff;
-use shoal_model::failed_requests::FailedRequest;
-use shoal_model::ingress::{IngressState, ProxyCounters};
-use shoal_model::request_counts::{RequestCounts, RequestSubject};
-use shoal_model::route_probe::{ProbeRoutes, RouteResponses};
-use shoal_model::survey::{Survey, SurveyAnswer};
+use shoal_model::route::failed_requests::FailedRequest;
+use shoal_model::route::probe::{ProbeRoutes, RouteResponses};
+use shoal_model::route::proxy::{IngressState, ProxyCounters};
+use shoal_model::route::request_counts::{RequestCounts, RequestSubject};
+use shoal_model::route::traffic_poll::{TrafficPoll, TrafficPollAnswer};
 use shoal_model::{ServiceId, TaskId, codec};
 use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
@@ -33,8 +34,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 const QUEUE_MAX: usize = 16;
-/// The timeout for a call to the keeper. It is twice a proxy's, because the keeper may have to wait
-/// for a hung proxy first.
+/// The timeout for a call to the supervisor. It is twice a proxy's, because the supervisor may have
+/// to wait for a hung proxy first.
 const CALL_TIMEOUT: Duration = ANSWER_TIMEOUT.saturating_mul(2);
 /// The pause before a state that failed is sent again.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
@@ -59,11 +60,11 @@ pub enum ProxyError {
         "routes need port {port}, which {holder} has: free the port, or make other nodes the ingress nodes"
     )]
     PortTaken { port: u16, holder: String },
-    /// The keeper or the proxy did not start, or did not answer.
+    /// The supervisor or the proxy did not start, or did not answer.
     #[error("{reason}; see `{}`", log.display())]
     Failed { reason: String, log: PathBuf },
     /// The proxy routes by the last state, but is not of the daemon's version.
-    #[error("the proxy of an earlier version serves on: {reason}; see `{}`", log.display())]
+    #[error("the proxy of an earlier version is still serving: {reason}; see `{}`", log.display())]
     Outdated { reason: String, log: PathBuf },
     /// The daemon's runtime is shutting down.
     #[error("the daemon is stopping")]
@@ -80,7 +81,7 @@ pub struct ProxyHandle {
 
 enum Call {
     Apply(Arc<IngressState>, oneshot::Sender<Result<(), ProxyError>>),
-    Survey(Survey, oneshot::Sender<Option<SurveyAnswer>>),
+    TrafficPoll(TrafficPoll, oneshot::Sender<Option<TrafficPollAnswer>>),
     ProbeRoutes(ProbeRoutes, oneshot::Sender<Option<Option<RouteResponses>>>),
     Counters(oneshot::Sender<Option<ProxyCounters>>),
     Draining(oneshot::Sender<Option<BTreeSet<TaskId>>>),
@@ -96,7 +97,7 @@ impl ProxyHandle {
         let (calls, queue) = mpsc::channel(QUEUE_MAX);
         let (report, problem) = watch::channel(None);
         let link =
-            Link { options, keeper: None, wanted: None, report, retry_at: None, failures: 0 };
+            Link { options, supervisor: None, wanted: None, report, retry_at: None, failures: 0 };
         shoal_spawn::spawn(link.run(queue));
         Self { calls, problem }
     }
@@ -114,7 +115,7 @@ impl ProxyHandle {
         }
     }
 
-    /// The tasks that [`Self::apply`] has removed, and that still have a request. Web sockets and
+    /// The tasks that [`Self::apply`] has removed, and that still have a request. WebSockets and
     /// event streams don't count. `None`: there may be such tasks, but the proxy does not name
     /// them.
     pub async fn draining(&self) -> Option<BTreeSet<TaskId>> {
@@ -140,10 +141,10 @@ impl ProxyHandle {
         }
     }
 
-    /// The proxy's answer to the leader's survey, if one is running that knows surveys. Trust none
+    /// The proxy's answer to the leader's poll, if one is running that supports polls. Trust none
     /// of it.
-    pub async fn survey(&self, survey: Survey) -> Option<SurveyAnswer> {
-        self.call(|reply| Call::Survey(survey, reply)).await.flatten()
+    pub async fn traffic_poll(&self, traffic_poll: TrafficPoll) -> Option<TrafficPollAnswer> {
+        self.call(|reply| Call::TrafficPoll(traffic_poll, reply)).await.flatten()
     }
 
     /// What the proxy has counted since it started, if one is running. It faces the internet: trust
@@ -184,7 +185,7 @@ impl ProxyHandle {
 
 struct Link {
     options: ProxyOptions,
-    keeper: Option<UnixStream>,
+    supervisor: Option<UnixStream>,
     /// The state that the proxy should route by. It is `None` until this daemon is given one.
     wanted: Option<Arc<IngressState>>,
     report: watch::Sender<Option<ProxyError>>,
@@ -204,7 +205,7 @@ impl Link {
                         self.wanted = Some(state);
                         drop(reply.send(self.reconcile().await));
                     }
-                    Some(Call::Survey(survey, reply)) => drop(reply.send(self.put(SURVEY, &survey).await)),
+                    Some(Call::TrafficPoll(traffic_poll, reply)) => drop(reply.send(self.put(TRAFFIC_POLL, &traffic_poll).await)),
                     Some(Call::ProbeRoutes(it, reply)) => drop(reply.send(self.put(PROBE_ROUTES, &it).await)),
                     Some(Call::Counters(reply)) => drop(reply.send(self.counters().await)),
                     Some(Call::Draining(reply)) => drop(reply.send(self.draining().await)),
@@ -213,8 +214,8 @@ impl Link {
                     Some(Call::Wanted(reply)) => drop(reply.send(self.wanted.clone())),
                     None => return,
                 },
-                () = closed(self.keeper.as_mut()) => {
-                    tracing::warn!("the proxy's keeper has exited");
+                () = closed(self.supervisor.as_mut()) => {
+                    tracing::warn!("the proxy supervisor exited");
                     self.disconnect();
                 }
                 () = retry, if self.retry_at.is_some() => drop(self.reconcile().await),
@@ -223,7 +224,7 @@ impl Link {
     }
 
     fn disconnect(&mut self) {
-        self.keeper = None;
+        self.supervisor = None;
         self.retry_at = Some(Instant::now() + BACKOFF.pause_after(self.failures));
     }
 
@@ -264,7 +265,7 @@ impl Link {
     async fn end(&mut self) -> Result<(), ProxyError> {
         if self.connect().await? {
             self.ask(&Frame::empty(DRAIN)).await?;
-            self.keeper = None;
+            self.supervisor = None;
             return Ok(());
         }
         let root = self.options.run_root.join(ROOT);
@@ -281,8 +282,8 @@ impl Link {
     }
 
     /// Only the current proxy is asked for its tasks. A proxy of 0.1.0, and one that finishes its
-    /// connections after an upgrade, say no more than that they are busy. A keeper that does not
-    /// answer may have a busy proxy.
+    /// connections after an upgrade, say no more than that they are busy. A supervisor that does
+    /// not answer may have a busy proxy.
     async fn draining(&mut self) -> Option<BTreeSet<TaskId>> {
         if self.connect().await == Ok(false) || self.ask(&Frame::empty(BUSY)).await.ok()? == [0] {
             return Some(BTreeSet::new());
@@ -314,21 +315,21 @@ impl Link {
         self.ask(&Frame::empty(kind)).await.ok()
     }
 
-    /// Returns whether a keeper is running.
+    /// Returns whether a supervisor is running.
     async fn connect(&mut self) -> Result<bool, ProxyError> {
         use io::ErrorKind::{ConnectionRefused, NotFound};
-        if self.keeper.is_none() {
+        if self.supervisor.is_none() {
             match UnixStream::connect(self.options.run_root.join(SOCKET)).await {
-                Ok(keeper) => self.keeper = Some(keeper),
+                Ok(supervisor) => self.supervisor = Some(supervisor),
                 Err(err) if matches!(err.kind(), NotFound | ConnectionRefused) => {}
                 Err(err) => return Err(self.failed(format!("failed to reach the proxy: {err}"))),
             }
         }
-        Ok(self.keeper.is_some())
+        Ok(self.supervisor.is_some())
     }
 
-    /// The socket is bound here, so it takes connections at once, and no second keeper is started
-    /// beside a slow one.
+    /// The socket is bound here, so it takes connections at once, and no second supervisor is
+    /// started beside a slow one.
     fn spawn(&self) -> io::Result<()> {
         let ProxyOptions { exe, run_root, access_log, .. } = &self.options;
         let path = run_root.join(SOCKET);
@@ -356,12 +357,12 @@ impl Link {
 
     async fn ask(&mut self, request: &Frame) -> Result<Vec<u8>, ProxyError> {
         let asked = async {
-            let keeper = self.keeper.as_mut().ok_or(io::ErrorKind::NotConnected)?;
-            timeout(CALL_TIMEOUT, request.ask(keeper)).await?
+            let supervisor = self.supervisor.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+            timeout(CALL_TIMEOUT, request.ask(supervisor)).await?
         };
         let reply = asked.await.map_err(|err: io::Error| {
             self.disconnect();
-            self.failed(format!("the proxy's keeper did not answer: {err}"))
+            self.failed(format!("the proxy supervisor did not respond: {err}"))
         })?;
         match (reply.kind, &reply.body[..]) {
             (DONE, _) => Ok(reply.body),
@@ -390,10 +391,10 @@ impl Link {
     }
 }
 
-/// A keeper sends nothing unasked, so a read ends only with the connection.
-async fn closed(keeper: Option<&mut UnixStream>) {
-    match keeper {
-        Some(keeper) => drop(keeper.read(&mut [0]).await),
+/// A supervisor sends nothing unasked, so a read ends only with the connection.
+async fn closed(supervisor: Option<&mut UnixStream>) {
+    match supervisor {
+        Some(supervisor) => drop(supervisor.read(&mut [0]).await),
         None => std::future::pending().await,
     }
 }

@@ -9,8 +9,8 @@
 //!
 //! # Modules
 //!
-//! * `handle` is the daemon's side, `keeper` is the process in the middle, and `proxy` is the
-//!   process that serves visitors.
+//! * `handle` is the daemon's side, `supervisor` is the process in the middle, and `proxy` is the
+//!   process that serves clients.
 //! * `frame` is the protocol between the three. It is frozen, because they may all be of different
 //!   versions.
 //! * `confine` builds the proxy's sandbox.
@@ -24,14 +24,14 @@
 mod confine;
 mod frame;
 mod handle;
-mod keeper;
 mod log_file;
 mod orphans;
 mod ports;
 mod proxies;
 mod proxy;
+mod supervisor;
 mod upkeep;
 
 pub use handle::{PortHolder, ProxyError, ProxyHandle, ProxyOptions};
-pub use keeper::{KeeperArgs, keeper_main};
 pub use proxy::proxy_main;
+pub use supervisor::{SupervisorArgs, supervisor_main};

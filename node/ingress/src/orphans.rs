@@ -1,9 +1,9 @@
-//! Proxies whose keeper has died. They serve on until they are dismissed, and the next keeper takes
-//! their listeners.
+//! Proxies whose supervisor has died. They keep serving until they are dismissed, and the next
+//! supervisor takes their listeners.
 
 use nix::errno::Errno;
 use nix::sys::socket::{getsockopt, sockopt};
-use shoal_model::ingress::PROXY_PORTS;
+use shoal_model::route::proxy::PROXY_PORTS;
 use std::fs;
 use std::net::TcpListener;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
@@ -47,8 +47,8 @@ impl Orphan {
         [last - 1, last].into_iter().zip(PROXY_PORTS).map(copy).collect()
     }
 
-    /// Makes it close its listeners, and exit after its requests. A proxy that still has a keeper
-    /// ignores this.
+    /// Makes it close its listeners, and exit after its requests. A proxy that still has a
+    /// supervisor ignores this.
     pub(crate) fn dismiss(self) {
         let pidfd = self.pidfd.as_raw_fd();
         let no_info = std::ptr::null::<libc::siginfo_t>();

@@ -1,4 +1,5 @@
-//! The keeper's children: the proxy that accepts connections, and earlier ones that finish theirs.
+//! The supervisor's children: the proxy that accepts connections, and earlier ones that finish
+//! theirs.
 
 use crate::frame::{BUSY, DONE, DRAIN, Frame};
 use futures_util::future::select_all;
@@ -18,8 +19,8 @@ use tokio::time::timeout;
 /// A proxy that is silent for this long is hung, not busy. It is killed, since it would route to
 /// tasks that are gone.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// A web socket keeps a replaced proxy for as long as it likes. Beyond this number, the oldest
-/// proxy is killed.
+/// A WebSocket keeps a replaced proxy for as long as it likes. Beyond this number, the oldest proxy
+/// is killed.
 const DRAINING_MAX: usize = 4;
 
 /// What a proxy is started with.

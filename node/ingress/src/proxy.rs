@@ -1,14 +1,14 @@
 //! `shoal proxy`: gives up every privilege, and then serves its listeners by the states that the
-//! keeper sends.
+//! supervisor sends.
 
 use crate::confine::{close_inherited, confine, set_apart};
 use crate::frame::{
-    BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, PROBE_ROUTES, STATE, STOP_TIMEOUT, SURVEY,
-    TAKE_FAILURES, TAKE_REQUESTS,
+    BUSY, COUNTERS, DONE, DRAIN, DRAINING_TASKS, Frame, PROBE_ROUTES, STATE, STOP_TIMEOUT,
+    TAKE_FAILURES, TAKE_REQUESTS, TRAFFIC_POLL,
 };
 use nix::sys::resource::{Resource, getrlimit};
 use shoal_model::codec;
-use shoal_model::ingress::IngressState;
+use shoal_model::route::proxy::IngressState;
 use shoal_proxy::{Limits, Proxy, Scheme};
 use std::io::{self, BufWriter, Write as _};
 use std::net::TcpListener;
@@ -104,23 +104,28 @@ struct Control {
 }
 
 impl Control {
-    async fn run(mut self, mut keeper: UnixStream) -> io::Result<()> {
+    async fn run(mut self, mut supervisor: UnixStream) -> io::Result<()> {
         self.proxy.check_tasks();
         let mut is_drained = self.is_drained.subscribe();
         let mut dismissal = signal(SignalKind::user_defined1())?;
         loop {
             let request = tokio::select! {
-                request = Frame::read(&mut keeper, usize::MAX) => request,
+                request = Frame::read(&mut supervisor, usize::MAX) => request,
                 _ = is_drained.changed() => return Ok(()),
             };
             let Ok(request) = request else { break };
-            if self.answer(&request).unwrap_or_else(Frame::failed).write(&mut keeper).await.is_err()
+            if self
+                .answer(&request)
+                .unwrap_or_else(Frame::failed)
+                .write(&mut supervisor)
+                .await
+                .is_err()
             {
                 break;
             }
         }
         if self.is_accepting {
-            // The sites stay up with the last state until a daemon has started another keeper.
+            // The sites stay up with the last state until a daemon has started another supervisor.
             dismissal.recv().await;
         }
         self.listeners.clear();
@@ -136,9 +141,10 @@ impl Control {
             DRAINING_TASKS => {
                 body = codec::encode(&self.proxy.draining()).map_err(io::Error::other)?
             }
-            SURVEY => {
-                let survey = codec::decode(&request.body).map_err(io::Error::other)?;
-                body = codec::encode(&self.proxy.survey(&survey)).map_err(io::Error::other)?;
+            TRAFFIC_POLL => {
+                let traffic_poll = codec::decode(&request.body).map_err(io::Error::other)?;
+                body = codec::encode(&self.proxy.traffic_poll(&traffic_poll))
+                    .map_err(io::Error::other)?;
             }
             PROBE_ROUTES => {
                 let question = codec::decode(&request.body).map_err(io::Error::other)?;

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use shoal_model::TaskId;
-use shoal_model::failed_requests::RequestId;
+use shoal_model::route::failed_requests::RequestId;
 use std::net::IpAddr;
 use std::sync::mpsc::SyncSender;
 use std::time::{Instant, SystemTime};

@@ -1,9 +1,9 @@
-//! Finds the routes that have no task which answers, also while no visitor comes. No request is
-//! steered by that.
+//! Finds the routes that have no responding task, even while there is no traffic. The result does
+//! not affect how requests are routed.
 //!
-//! A program that serves visitors is not checked at all. An idle one gets a connection without a
+//! A program that serves clients is not checked at all. An idle one gets a connection without a
 //! request, which leaves no line in its log: a server that is alive closes it, and one that hangs
-//! does not. Only if that fails, or if the requests of visitors get no answer, a [probe] follows.
+//! does not. Only if that fails, or if the requests of clients get no answer, a [probe] follows.
 
 use crate::exchange::is_local;
 use crate::probe::{self, Failure};
@@ -12,7 +12,7 @@ use crate::table::{Route, Table};
 use crate::task::Task;
 use crate::vitals::Fault;
 use shoal_model::ServiceId;
-use shoal_model::ingress::Outage;
+use shoal_model::route::proxy::Outage;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -29,7 +29,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 const TRUSTED_FOR: Duration = Duration::from_secs(10);
 /// The time for a connection, and then for the program to close it.
 const REACTION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The requests of visitors may go unanswered for this long before the proxy sends one of its own.
+/// The requests of clients may go unanswered for this long before the proxy sends one of its own.
 const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The next task is checked too if the one before has not answered within this time.
@@ -169,7 +169,7 @@ async fn reaction(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Option<io:
 mod tests {
     use super::*;
     use shoal_model::TaskId;
-    use shoal_model::ingress::{Backend, Backends, IngressState, ProxyRoute};
+    use shoal_model::route::proxy::{Backend, Backends, IngressState, ProxyRoute};
     use tokio::net::{TcpListener, TcpSocket};
 
     /// One route to one task at this port of loopback.
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_idle_task_gets_no_request_unless_those_of_visitors_go_unanswered() {
+    async fn an_idle_task_gets_no_request_unless_those_of_clients_go_unanswered() {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let port = socket.local_addr().unwrap().port();

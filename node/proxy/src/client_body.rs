@@ -14,7 +14,7 @@ const DISCARD: Duration = Duration::from_secs(5);
 
 /// hyper resets a stream of HTTP/2 whose body is dropped, right behind the response. That is
 /// allowed, but curl and others then report an error in place of the status. So the reset is put
-/// off, and most clients stop by themselves.
+/// off, and most clients stop on their own.
 pub(crate) struct ClientBody {
     /// It is taken only by `drop`.
     body: Option<Incoming>,

@@ -9,7 +9,7 @@ use flate2::write::GzEncoder;
 use hyper::body::Frame;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
-use shoal_model::route_options::{Compression, Encoding};
+use shoal_model::route::options::{Compression, Encoding};
 use std::io::{self, Write};
 use std::task::{Context, Poll};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -22,7 +22,7 @@ const ZSTD_LEVEL: i32 = 1;
 const ZSTD_WINDOW_LOG: u32 = 17;
 /// The memory budget of all encoders, in thirds of a MiB. When it is used up, a response is sent
 /// uncompressed.
-static ROOM: Semaphore = Semaphore::const_new(384);
+static SPACE: Semaphore = Semaphore::const_new(384);
 
 /// The media types that are compressed besides `text/…`, and those that end with `+json` or `+xml`.
 const TEXT_TYPES: [&str; 12] = [
@@ -210,7 +210,7 @@ impl Encoder {
 
 struct Codec {
     writer: Writer,
-    _room: SemaphorePermit<'static>,
+    _space: SemaphorePermit<'static>,
 }
 
 enum Writer {
@@ -220,7 +220,7 @@ enum Writer {
 
 impl Codec {
     fn new(encoding: Encoding) -> Option<Self> {
-        let room = ROOM.try_acquire_many(if encoding == Encoding::Zstd { 3 } else { 1 }).ok()?;
+        let space = SPACE.try_acquire_many(if encoding == Encoding::Zstd { 3 } else { 1 }).ok()?;
         let writer = match encoding {
             Encoding::Gzip => Writer::Gzip(Box::new(GzEncoder::new(
                 Vec::new(),
@@ -232,7 +232,7 @@ impl Codec {
                 Writer::Zstd(encoder)
             }
         };
-        Some(Self { writer, _room: room })
+        Some(Self { writer, _space: space })
     }
 
     fn writer(&mut self) -> &mut dyn Write {

@@ -11,7 +11,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, Response};
 use regex::{Regex, RegexBuilder};
 use shoal_model::route::RegexRedirect;
-use shoal_model::route_options::{Cors, Stage};
+use shoal_model::route::options::{Cors, Stage};
 
 /// A host has at most 253 bytes, so no longer origin is compared with an expression.
 const ORIGIN_BYTES_MAX: usize = 512;

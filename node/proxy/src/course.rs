@@ -3,11 +3,11 @@
 use crate::task::Task;
 use crate::upload::Progress;
 use parking_lot::Mutex;
-use shoal_model::failed_requests::Cause;
+use shoal_model::route::failed_requests::Cause;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The notes of one request. They outlive its future, which is dropped if the visitor leaves.
+/// The notes of one request. They outlive its future, which is dropped if the client leaves.
 #[derive(Default)]
 pub(crate) struct Course(Mutex<Notes>);
 

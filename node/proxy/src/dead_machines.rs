@@ -10,7 +10,7 @@ use crate::limits::Limits;
 use crate::link::Cutter;
 use crate::task::Task;
 use shoal_model::NodeId;
-use shoal_model::ingress::Silence;
+use shoal_model::route::proxy::Silence;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};

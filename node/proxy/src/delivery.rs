@@ -1,6 +1,6 @@
 //! Decides whether a page was served, once its body has come.
 //!
-//! A program may send its status at once, and then hang on a lock or a database. The visitor has no
+//! A program may send its status at once, and then hang on a lock or a database. The client has no
 //! page then, and neither the route nor the version may count one.
 
 use crate::link::BUFFER_BYTES;
@@ -42,9 +42,9 @@ impl Delivery {
 
     /// Notes what the task's body has given. `is_whole`: no more is to come.
     ///
-    /// A large body counts after its first part. It is a download, and its pace is that of the
-    /// client. A streamed page counts as soon as it is seen to be one, since its visitor is reading
-    /// it meanwhile.
+    /// A large body counts after its first part. It is a download, whose speed depends on the
+    /// client. A streamed page counts as soon as it is seen to be one, since the user is reading it
+    /// meanwhile.
     pub(crate) fn note(&mut self, polled: &Poll<Option<io::Result<Frame<Bytes>>>>, is_whole: bool) {
         let Some((visit, _)) = &mut self.uncounted else { return };
         self.awaits_task = polled.is_pending();
@@ -118,7 +118,7 @@ mod tests {
         ] {
             let [of_route, of_version] = [(); 2].map(|()| Arc::new(Meter::default()));
             route.meter.attach(&of_route);
-            let origin = Origin::visitor([192, 0, 2, 1].into(), "/");
+            let origin = Origin::user([192, 0, 2, 1].into(), "/");
             let visit = Visit::begin(Arc::clone(route), origin, Asked::of("GET /"), None);
             let attempt = Arc::clone(&of_version).begin(origin);
             let mut delivery = Delivery::new(visit, attempt, StatusCode::OK);
@@ -138,7 +138,7 @@ mod tests {
                 delivery.note(&polled, matches!(step, LastPart));
             }
             drop(delivery);
-            for counts in [of_route, of_version].map(|meter| meter.take().visitors()) {
+            for counts in [of_route, of_version].map(|meter| meter.take().users()) {
                 assert_eq!((counts.served, counts.failed), served_and_failed, "{steps:?}");
             }
         }

@@ -15,7 +15,7 @@ use crate::task_tls::TaskTls;
 use crate::upload::{Progress, Upload};
 use hyper::body::{Body, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
-use shoal_model::failed_requests::Cause;
+use shoal_model::route::failed_requests::Cause;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -74,7 +74,7 @@ impl Exchange<'_> {
         if is_page(&response) {
             lease.page = Some(attempt);
         } else {
-            lease.task.judge(attempt, response.status());
+            lease.task.evaluate(attempt, response.status());
         }
         if response.status() == StatusCode::NOT_FOUND
             && self.origin.is_some()
@@ -96,8 +96,8 @@ impl Exchange<'_> {
         request: Box<Request<Upload>>,
         lacking: &Arc<Task>,
     ) -> Option<(Response<Incoming>, Lease)> {
-        // The visitor's login stays bound to the first task. The request also stays counted for
-        // that task's version, unless the other version serves it.
+        // The client's login stays bound to the first task. The request also stays counted for that
+        // task's version, unless the other version serves it.
         self.login = None;
         let tally = self.tally.take();
         let sent = timeout(OTHER_VERSION_WAIT, self.send(request, Some(&**lacking))).await;

@@ -1,7 +1,7 @@
 //! Holds the records of failed requests in bounded memory, until the daemon takes them.
 
 use parking_lot::Mutex;
-use shoal_model::failed_requests::{FailedRequest, thin};
+use shoal_model::route::failed_requests::{FailedRequest, thin};
 
 /// At this number, the records are thinned to half of it.
 const RECORDS_MAX: usize = 2_048;

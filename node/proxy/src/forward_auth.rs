@@ -12,8 +12,8 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
 
-/// `None` admits the request, which then has the authority's headers. Otherwise the response is the
-/// client's. `cookies` gets those that the authority sets while it admits.
+/// `None` admits the request, which then has the auth server's headers. Otherwise the response is
+/// the client's. `cookies` gets those that the auth server sets while it admits.
 pub(crate) async fn ask(
     authority: &Authority,
     present_target: &(dyn Fn() -> Option<Target> + Sync),
@@ -28,20 +28,20 @@ pub(crate) async fn ask(
     *question.uri_mut() = authority.path.clone();
     let headers = question.headers_mut();
     headers.clone_from(&head.headers);
-    // The client's versions of the headers that the authority sets are removed. `Authorization` and
-    // `Cookie` stay, because they are what the authority judges.
+    // The client's versions of the headers that the auth server sets are removed. `Authorization`
+    // and `Cookie` stay, because they are what the auth server checks.
     remove_if(headers, |name| {
         is_copied(name) && name != header::AUTHORIZATION && name != header::COOKIE
     });
-    // The client's `X-Original-*` headers are removed, because some authorities prefer them to the
+    // The client's `X-Original-*` headers are removed, because some auth servers prefer them to the
     // `X-Forwarded-*` headers that are set below.
     remove_if(headers, |name| {
         name.as_str().get(..11).is_some_and(|start| is_alias(start, "x-original-"))
     });
     headers.remove(header::CONTENT_LENGTH);
     headers.remove(header::EXPECT);
-    // The host and the port are normalized. An authority has rules by host, which a client must not
-    // evade with another spelling or a made-up port.
+    // The host and the port are normalized. An auth server has rules by host, which a client must
+    // not evade with another spelling or a made-up port.
     let host = head.headers.get(header::HOST).and_then(|host| host_name(host.to_str().ok()?));
     headers.insert(headers::HOST, text(host.ok_or(StatusCode::BAD_REQUEST)?.into_owned()));
     let is_secure = headers.get(headers::PROTO).is_some_and(|scheme| scheme == "https");
@@ -76,8 +76,8 @@ pub(crate) async fn ask(
     Ok(None)
 }
 
-/// Adds the authority's cookies to a response. The task's come last, so that its logout wins over a
-/// renewal.
+/// Adds the auth server's cookies to a response. The task's come last, so that its logout wins over
+/// a renewal.
 pub(crate) fn pass_cookies(mut cookies: Vec<HeaderValue>, headers: &mut HeaderMap) {
     if cookies.is_empty() {
         return;

@@ -35,7 +35,7 @@ pub(crate) fn media_type(headers: &HeaderMap) -> &str {
     value[..value.bytes().position(|byte| byte == b';').unwrap_or(value.len())].trim_ascii()
 }
 
-/// Whether the response is a stream of events or of pictures. It never ends by itself, and its
+/// Whether the response is a stream of events or of pictures. It never ends on its own, and its
 /// client asks again.
 pub(crate) fn is_endless(headers: &HeaderMap) -> bool {
     let media_type = media_type(headers);
@@ -62,7 +62,7 @@ pub(crate) fn vary(headers: &mut HeaderMap, name: &'static str) {
 }
 
 /// Marks a response as `private` for caches, after the proxy has added cookies to it. They may hold
-/// a session, which a shared cache would give to the next visitor.
+/// a session, which a shared cache would give to the next client.
 pub(crate) fn make_private(headers: &mut HeaderMap) {
     let is_for_shared_caches = |directive: &[u8]| {
         let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default();
@@ -276,7 +276,7 @@ pub fn forward(
     client
 }
 
-/// HTTP/2 sends each cookie by itself, and HTTP/1.1 allows only one such header.
+/// HTTP/2 sends each cookie in a separate header, and HTTP/1.1 allows only one such header.
 fn join_cookies(headers: &mut HeaderMap) {
     let cookies = headers.get_all(header::COOKIE);
     if cookies.iter().nth(1).is_some() {

@@ -1,5 +1,5 @@
-//! The data path of an ingress node: it accepts TLS, HTTP/1.1 and HTTP/2 from visitors, and
-//! forwards their requests to the tasks of services.
+//! The data path of an ingress node: it accepts TLS, HTTP/1.1 and HTTP/2 from clients, and forwards
+//! their requests to the tasks of services.
 //!
 //! The proxy is built on hyper and rustls. It is given listeners and an [`IngressState`].
 //! docs/reference/proxy.md has its rules.
@@ -28,9 +28,9 @@
 //!   record of that, which `failures` holds for the daemon.
 //! * `limits` has all bounds.
 //! * `route_probes` tries each route of a stack once, before and after a deployment.
-//! * `survey` tells the leader which requests fail. `meter` counts them for it, and `probe` sends
-//!   the proxy's own. `visit` decides whether a request has failed for its route, and `delivery`
-//!   waits with that for the body of a page.
+//! * `traffic_poll` tells the leader which requests fail. `meter` counts them for it, and `probe`
+//!   sends the proxy's own. `visit` decides whether a request has failed for its route, and
+//!   `delivery` waits with that for the body of a page.
 //! * `reception` tells whether an answer refuses its request, and `path_history` which paths have
 //!   worked and now fail.
 //!
@@ -90,13 +90,13 @@ mod route_probes;
 pub mod router;
 mod service;
 mod shared;
-mod survey;
 mod table;
 mod tally;
 mod task;
 mod task_tls;
 mod tls;
 mod trace;
+mod traffic_poll;
 mod tunnel;
 mod upload;
 mod visit;
@@ -108,11 +108,11 @@ use limits::Permits;
 use parking_lot::Mutex;
 use shared::Shared;
 use shoal_model::TaskId;
-use shoal_model::failed_requests::FailedRequest;
-use shoal_model::ingress::{IngressState, ProxyCounters, ProxyHealth};
-use shoal_model::request_counts::{RequestCounts, RequestSubject};
-use shoal_model::route_probe::{ProbeRoutes, RouteResponses};
-use shoal_model::survey::{Survey, SurveyAnswer};
+use shoal_model::route::failed_requests::FailedRequest;
+use shoal_model::route::probe::{ProbeRoutes, RouteResponses};
+use shoal_model::route::proxy::{IngressState, ProxyCounters, ProxyHealth};
+use shoal_model::route::request_counts::{RequestCounts, RequestSubject};
+use shoal_model::route::traffic_poll::{TrafficPoll, TrafficPollAnswer};
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -144,7 +144,7 @@ pub struct Proxy {
     /// The tasks that states have removed, while they may have requests. The lock also keeps two
     /// calls of `apply` apart.
     removed: Arc<Mutex<Vec<Arc<task::Task>>>>,
-    surveys: Arc<Mutex<survey::Surveys>>,
+    traffic_polls: Arc<Mutex<traffic_poll::TrafficPolls>>,
     route_probes: Arc<Mutex<route_probes::RouteProbes>>,
     dead_machines: Arc<Mutex<dead_machines::Checks>>,
 }
@@ -171,7 +171,7 @@ impl Proxy {
             shared: Arc::new(shared),
             certificates: Arc::default(),
             removed: Arc::default(),
-            surveys: Arc::default(),
+            traffic_polls: Arc::default(),
             route_probes: Arc::default(),
             dead_machines: Arc::default(),
         }
@@ -199,7 +199,7 @@ impl Proxy {
         Applied { problems }
     }
 
-    /// The tasks that a state has removed, and that still have a request. Web sockets and event
+    /// The tasks that a state has removed, and that still have a request. WebSockets and event
     /// streams don't count.
     pub fn draining(&self) -> BTreeSet<TaskId> {
         let mut removed = self.removed.lock();
@@ -226,13 +226,13 @@ impl Proxy {
         )));
     }
 
-    /// Returns what was counted since the last survey, counts what this one names, and begins its
+    /// Returns what was counted since the last poll, counts what this one names, and begins its
     /// probes.
     ///
     /// # Panics
     /// Outside of a runtime.
-    pub fn survey(&self, survey: &Survey) -> SurveyAnswer {
-        self.surveys.lock().answer(&self.shared.table(), survey)
+    pub fn traffic_poll(&self, traffic_poll: &TrafficPoll) -> TrafficPollAnswer {
+        self.traffic_polls.lock().answer(&self.shared.table(), traffic_poll)
     }
 
     /// Begins the probes of a new question, or returns their responses once all have ended. Call it
@@ -248,7 +248,7 @@ impl Proxy {
     }
 
     /// Stops accepting, and asks clients to leave after their requests. The result ends with the
-    /// last connection. A web socket may never end, so the caller bounds the wait.
+    /// last connection. A WebSocket may never end, so the caller bounds the wait.
     pub fn stop(&self) -> Wait {
         let is_stopping = self.shared.is_stopping.clone();
         is_stopping.send_replace(true);

@@ -27,7 +27,7 @@ pub struct Limits {
     /// For how long a body waits for the backend's `100 Continue`, which some never send. A `GET`
     /// of HTTP/2 that leaves its stream open waits as long for a body.
     pub continuation: Duration,
-    /// For how long a response that has begun, or a web socket, may be silent.
+    /// For how long a response that has begun, or a WebSocket, may be silent.
     pub stream_silence: Duration,
     /// The timeout of each attempt to connect to a backend.
     pub connect: Duration,
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn greedy_addresses_leave_room_for_others() {
+    fn greedy_addresses_leave_space_for_others() {
         let permits = Permits::new(1000, 1000);
         let mut held = Vec::new();
         for (address, expected) in [

@@ -15,7 +15,7 @@ use hyper::Version;
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
-use shoal_model::entrance::READY_PATH;
+use shoal_model::ingress::READY_PATH;
 use socket2::SockRef;
 use std::net::IpAddr;
 use std::pin::Pin;
@@ -29,7 +29,8 @@ use tokio_rustls::TlsAcceptor;
 
 const STREAMS_MAX: u32 = 128;
 const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
-/// Larger than a stream's, so that an upload which a backend does not read leaves room for others.
+/// Larger than a stream's, so that an upload which a backend does not read leaves flow-control
+/// window for others.
 const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
 const HEADER_LIST_BYTES_MAX: u32 = 32 * 1024;
 /// While the proxy stops, a connection must have idled for so long before it is closed. A busy
@@ -95,12 +96,12 @@ impl Arrival {
         let is_tls = tls.is_some();
         let is_from_here =
             stream.local_addr().is_ok_and(|own| own.ip().to_canonical() == self.address);
-        let is_visitor = !is_from_here && !self.address.is_loopback();
+        let is_client = !is_from_here && !self.address.is_loopback();
         let Ok(Some((stream, is_http2))) = timeout_at(deadline, self.handshake(stream, tls)).await
         else {
             return;
         };
-        self.shared.arrivals[usize::from(is_tls)].fetch_add(is_visitor.into(), Relaxed);
+        self.shared.arrivals[usize::from(is_tls)].fetch_add(is_client.into(), Relaxed);
         let Self { shared, address, permit, is_stopping, activity, is_only_for_checks, .. } = self;
         let connection = Arc::new(Connection {
             shared,
@@ -154,14 +155,14 @@ struct Handler(Arc<Connection>);
 pub(crate) enum HangUp {
     #[error("too many cancelled requests")]
     Abusive,
-    #[error("a load balancer has not named its client")]
+    #[error("a load balancer did not send the client's address")]
     NoPreamble,
 }
 
 impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
     type Response = hyper::Response<crate::reply_body::Reply>;
     type Error = HangUp;
-    /// Boxed, so that an idle connection has no room for a request.
+    /// Boxed, so that an idle connection does not hold the memory of a request.
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
 
     fn call(&self, request: hyper::Request<Incoming>) -> Self::Future {
@@ -252,8 +253,8 @@ async fn run<F: Future>(
         tokio::select! {
             biased;
             end = served => return end,
-            // Nothing wakes this loop when a shorter time limit begins to apply, so it wakes up by
-            // itself to look.
+            // Nothing wakes this loop when a shorter time limit begins to apply, so it wakes up
+            // periodically to check.
             () = sleep_until(deadline.min(now + idle.min(limits.client_silence))) => {}
             () = stopping(&mut is_stopping), if !has_announced => {
                 has_announced = true;

@@ -1,10 +1,10 @@
-//! Counts requests for a [survey](shoal_model::survey), in a fixed amount of memory.
+//! Counts requests for a [poll](shoal_model::route::traffic_poll), in a fixed amount of memory.
 
 use crate::limits::customer;
 use crate::reception::Asked;
 use hyper::{Request, Response, StatusCode};
 use parking_lot::Mutex;
-use shoal_model::survey::{BUCKETS, Counts, Reception, Receptions, Refusal, Tally};
+use shoal_model::route::traffic_poll::{BUCKETS, Counts, Reception, Receptions, Refusal, Tally};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -15,20 +15,20 @@ const KNOWN_PATHS_MAX: usize = 512;
 /// Who has sent a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// The hashes of the visitor's address and of the path.
-    Visitor { client: u32, path: u32 },
+    /// The hashes of the client's address and of the path.
+    Client { client: u32, path: u32 },
     /// The proxy itself.
     Probe,
 }
 
-/// The requests of a route or a version since the last survey.
+/// The requests of a route or a version since the last poll.
 #[derive(Default)]
 pub(crate) struct Meter {
     tally: Mutex<Tally>,
     receptions: Mutex<Receptions>,
 }
 
-/// Where a task or a route counts its requests. It counts nothing once the survey has dropped the
+/// Where a task or a route counts its requests. It counts nothing once the poll has dropped the
 /// meter.
 #[derive(Default)]
 pub(crate) struct MeterSlot(Mutex<Weak<Meter>>);
@@ -46,7 +46,7 @@ pub(crate) struct Question {
 /// The hashes of paths that have worked. A newer one may take the place of an older one.
 pub(crate) struct KnownPaths(Box<[AtomicU32]>);
 
-/// What visitors have shown about the path that a route's probes ask for.
+/// What clients have shown about the path that a route's probes ask for.
 ///
 /// The front page of an API may always fail. Probes of it would then turn one request of a scanner
 /// into an outage.
@@ -60,7 +60,7 @@ pub(crate) struct FrontPage {
 }
 
 impl FrontPage {
-    /// Notes the answer to a visitor, who has asked for the front page or for another path.
+    /// Notes the answer to a client, who has asked for the front page or for another path.
     pub(crate) fn note(&self, is_for_front: bool, status: StatusCode) {
         if status.is_server_error() {
             let is_explained = is_for_front && self.have_others_worked.load(Relaxed);
@@ -81,12 +81,12 @@ impl FrontPage {
 
 impl Origin {
     /// `path` has no query, so that one page is one path however it is asked for.
-    pub(crate) fn visitor(address: IpAddr, path: &str) -> Self {
+    pub(crate) fn user(address: IpAddr, path: &str) -> Self {
         let client = match customer(address).addr() {
             IpAddr::V4(address) => hash(&address.octets()),
             IpAddr::V6(address) => hash(&address.octets()),
         };
-        Self::Visitor { client, path: hash(path.as_bytes()) }
+        Self::Client { client, path: hash(path.as_bytes()) }
     }
 }
 
@@ -110,13 +110,13 @@ impl KnownPaths {
     /// that have never worked. So the failure of a path that has worked counts as if that path had
     /// a client of its own.
     pub(crate) fn witness(&self, origin: Origin, status: StatusCode) -> Origin {
-        let Origin::Visitor { path, .. } = origin else { return origin };
+        let Origin::Client { path, .. } = origin else { return origin };
         let known = &self.0[path as usize % KNOWN_PATHS_MAX];
         if status.is_success() {
             known.store(path, Relaxed);
         }
         let has_broken = status.is_server_error() && known.load(Relaxed) == path;
-        if has_broken { Origin::Visitor { client: path, path } } else { origin }
+        if has_broken { Origin::Client { client: path, path } } else { origin }
     }
 }
 
@@ -143,7 +143,7 @@ impl Meter {
 
 fn count(tally: &mut Tally, origin: Origin, more: Counts) {
     match origin {
-        Origin::Visitor { client, path } => {
+        Origin::Client { client, path } => {
             let [client, path] = [client, path].map(|hash| hash as usize % BUCKETS);
             tally.clients[client] = tally.clients[client].plus(more);
             tally.paths[path] = tally.paths[path].plus(more);
@@ -193,12 +193,12 @@ impl Question {
             }
             Reception::Unknown => return,
         };
-        count(&mut all.visitors, self.origin, Counts { sent: 1, served: 1 - failed, failed });
+        count(&mut all.users, self.origin, Counts { sent: 1, served: 1 - failed, failed });
     }
 }
 
 impl Attempt {
-    /// `None` unless a survey wants to know whether `request` is refused. It is boxed, so that all
+    /// `None` unless a poll wants to know whether `request` is refused. It is boxed, so that all
     /// other requests have a small future.
     pub(crate) fn question<B>(&self, request: &Request<B>) -> Option<Box<Question>> {
         let (meter, origin) = self.0.clone()?;
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn only_the_failures_of_paths_that_have_worked_count_beyond_their_client() {
         let known = KnownPaths::default();
-        let origin = |path| Origin::visitor([192, 0, 2, 1].into(), path);
+        let origin = |path| Origin::user([192, 0, 2, 1].into(), path);
         known.witness(origin("/cart"), StatusCode::OK);
         known.witness(origin("/.env"), StatusCode::NOT_FOUND);
         let failed = |path| known.witness(origin(path), StatusCode::INTERNAL_SERVER_ERROR);
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn all_addresses_of_one_customer_are_one_client() {
-        let origin = |address: String| Origin::visitor(address.parse().unwrap(), "/");
+        let origin = |address: String| Origin::user(address.parse().unwrap(), "/");
         let first = origin("2001:db8::1".to_owned());
         assert!((2..100).all(|host| origin(format!("2001:db8::{host}")) == first));
         assert!((2..100).any(|net| origin(format!("2001:db8:{net}::1")) != first));

@@ -16,9 +16,9 @@ use hyper::body::Body;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
-use shoal_model::ingress::ProxyRoute;
 use shoal_model::route::RouteKey;
-use shoal_model::route_options::{Compression, RateLimit, Stage};
+use shoal_model::route::options::{Compression, RateLimit, Stage};
+use shoal_model::route::proxy::ProxyRoute;
 use std::sync::Arc;
 
 /// The options of one route that change its requests or responses, in the form that requests use.

@@ -1,10 +1,10 @@
-//! The proxy's own requests, by which the leader confirms what the requests of visitors suggest,
-//! and by which `checks` finds a task that hangs.
+//! The proxy's own test requests. The leader uses them to confirm failures seen in client traffic,
+//! and `checks` uses them to find a hung task.
 //!
-//! A probe asks for the path of a route with `GET`, as a visitor's first request would. It repeats
-//! nothing that a visitor has sent, and goes straight to a task, past the route's guards. Only the
-//! head of its answer is looked at. A redirect is followed only within the route, to see that it
-//! ends.
+//! A probe asks for the path of a route with `GET`, as a client's first request would. It repeats
+//! nothing that a client has sent, and goes straight to a task, bypassing the route's access
+//! control. Only the head of its answer is looked at. A redirect is followed only within the route,
+//! to see that it ends.
 
 use crate::headers::{self, Peer, text};
 use crate::link::{Kind, Link};
@@ -17,8 +17,8 @@ use crate::upload::Upload;
 use hyper::body::Body as _;
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, Uri};
+use shoal_model::route::options::Stage;
 use shoal_model::route::{BackendProtocol, RouteTls};
-use shoal_model::route_options::Stage;
 use std::io;
 use std::net::Ipv4Addr;
 use std::pin::Pin;
@@ -67,7 +67,7 @@ pub(crate) async fn send_all(
         match timeout(ANSWER_TIMEOUT, send(route, &task, request)).await {
             Ok(Ok(head)) => {
                 let question = question.filter(|_| !task.is_starting(head.status()));
-                task.judge(attempt, head.status());
+                task.evaluate(attempt, head.status());
                 let Some(question) = question else { continue };
                 match timeout(ANSWER_TIMEOUT, is_endless(table, route, &task, &head)).await {
                     Ok(Some(())) => question.went_in_circles(),

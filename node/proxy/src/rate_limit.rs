@@ -11,7 +11,7 @@ use crate::router::host_name;
 use hyper::header::{self, HeaderMap};
 use hyper::{Response, StatusCode};
 use parking_lot::Mutex;
-use shoal_model::route_options::{CountedBy, RateLimit};
+use shoal_model::route::options::{CountedBy, RateLimit};
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -101,7 +101,7 @@ impl Buckets {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::route_options::Stage;
+    use shoal_model::route::options::Stage;
 
     const SECOND_NS: u64 = 1_000_000_000;
 

@@ -7,7 +7,7 @@ use crate::reply::{self, Content};
 use crate::shared::Connection;
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode};
-use shoal_model::entrance::READY_PATH;
+use shoal_model::ingress::READY_PATH;
 use tokio::time::Instant;
 
 /// Whether a request that the proxy would refuse with this status is a load balancer's check.

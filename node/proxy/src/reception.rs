@@ -3,7 +3,7 @@
 use crate::headers;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, Uri};
-use shoal_model::survey::{Reception, Refusal};
+use shoal_model::route::traffic_poll::{Reception, Refusal};
 
 /// The endings of the files that a page loads, and that crawlers ask for.
 const STATIC_FILES: [&str; 17] = [
@@ -89,7 +89,7 @@ impl Asked {
         let is_same_host =
             target.authority().is_none_or(|it| it.as_str().eq_ignore_ascii_case(host));
         // Only a redirect from HTTP to HTTPS leads elsewhere. One from HTTPS to HTTP does not,
-        // because the proxy sends the visitor back to HTTPS.
+        // because the proxy sends the client back to HTTPS.
         let is_upgrade = !self.is_secure && target.scheme_str() == Some("https");
         (is_same_host && !is_upgrade).then_some(target)
     }

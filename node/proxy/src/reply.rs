@@ -44,7 +44,7 @@ pub(crate) fn text(status: StatusCode, text: String) -> Response<Content> {
     response
 }
 
-/// An answer of the proxy itself. It tells strangers nothing about the cluster.
+/// An answer of the proxy itself. It tells clients nothing about the cluster.
 pub(crate) fn own(status: StatusCode) -> Response<Content> {
     let mut response = text(status, format!("{status}\n"));
     if status == StatusCode::UNAUTHORIZED {

@@ -22,9 +22,9 @@ use hyper::body::Body;
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode, Uri, Version};
-use shoal_model::failed_requests::RequestId;
+use shoal_model::route::failed_requests::RequestId;
+use shoal_model::route::options::Stage;
 use shoal_model::route::{BackendProtocol, RouteTls};
-use shoal_model::route_options::Stage;
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Instant;
@@ -54,7 +54,7 @@ pub(crate) async fn handle(
                 id,
                 started,
             )));
-            let origin = Origin::visitor(client.address, request.uri().path());
+            let origin = Origin::user(client.address, request.uri().path());
             let waits_since = request.body().is_end_stream().then_some(started);
             let asked = Asked::new(&request, client.is_secure);
             let visit = Visit::begin(Arc::clone(&route), origin, asked, waits_since);
@@ -207,7 +207,7 @@ fn answer_without_route(request: &Request<ClientBody>) -> Option<StatusCode> {
     }
 }
 
-/// The target's own authority wins over `Host` (RFC 9112, section 3.2.2).
+/// The target's own host (its `authority` component) wins over `Host` (RFC 9112, section 3.2.2).
 fn authority(request: &Request<ClientBody>) -> Option<HeaderValue> {
     let mut hosts = request.headers().get_all(header::HOST).iter();
     match (request.uri().authority(), hosts.next(), hosts.next()) {

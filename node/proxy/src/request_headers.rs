@@ -2,7 +2,7 @@
 
 use crate::headers::remove_aliases;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
-use shoal_model::route_options::{RequestHeader, Stage, is_framing_header};
+use shoal_model::route::options::{RequestHeader, Stage, is_framing_header};
 
 /// An empty value removes the header.
 #[derive(Default)]

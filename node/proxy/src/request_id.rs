@@ -4,7 +4,7 @@ use crate::headers::{self, text};
 use crate::reply::Content;
 use hyper::header::{Entry, HeaderName};
 use hyper::{HeaderMap, Response};
-use shoal_model::failed_requests::RequestId;
+use shoal_model::route::failed_requests::RequestId;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -14,7 +14,7 @@ const SHOAL_REQUEST_ID: HeaderName = HeaderName::from_static("x-shoal-request-id
 const PLACEHOLDER: &str = "{request_id}";
 
 /// Makes ids from a counter and a random key. That takes no system call, and an id does not tell a
-/// visitor how many requests there were.
+/// client how many requests there were.
 #[derive(Default)]
 pub(crate) struct RequestIds {
     key: RandomState,
@@ -22,7 +22,7 @@ pub(crate) struct RequestIds {
 }
 
 impl RequestIds {
-    /// Puts a new id into the headers of a request. If the visitor has sent its own, that stays,
+    /// Puts a new id into the headers of a request. If the client has sent its own, that stays,
     /// since some callers sign it, and the new one gets another header.
     pub(crate) fn assign(&self, headers: &mut HeaderMap) -> RequestId {
         let count = self.count.fetch_add(2, Relaxed);
@@ -38,7 +38,7 @@ impl RequestIds {
     }
 }
 
-/// Tells the visitor the id of a request that has failed. A task's body stays as it is.
+/// Tells the client the id of a request that has failed. A task's body stays as it is.
 pub(crate) fn show(id: RequestId, response: &mut Response<Content>) {
     if response.status().as_u16() < 400 {
         return;

@@ -7,7 +7,7 @@ use crate::probe;
 use crate::table::{Route, Table};
 use futures_util::future::join_all;
 use shoal_model::route::RouteKey;
-use shoal_model::route_probe::{ProbeRoutes, RESPONSE_TIMEOUT, ROUTES_MAX, RouteResponses};
+use shoal_model::route::probe::{ProbeRoutes, RESPONSE_TIMEOUT, ROUTES_MAX, RouteResponses};
 use shoal_spawn::AbortOnDropHandle;
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};

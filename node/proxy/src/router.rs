@@ -1,7 +1,7 @@
 //! From a host and a path to a route. Pure, and as fast with thousands of hosts as with one.
 
 use crate::path::{has_unclear_parameter, is_below, loosely, with_single_slashes, without_prefix};
-use shoal_model::route::Rank;
+use shoal_model::route::Priority;
 use std::borrow::Cow;
 use std::collections::HashMap;
 
@@ -56,7 +56,7 @@ impl<T> Hosts<T> {
 }
 
 /// Chooses a route: a host's own before those of its wildcard, and of these the longest prefix. If
-/// that one has a [`Rank`], the highest rank that matches wins.
+/// that one has a [`Priority`], the highest rank that matches wins.
 pub struct Router<T>(Hosts<Vec<Entry<T>>>);
 
 struct Entry<T> {
@@ -80,7 +80,7 @@ pub struct Matching {
     pub has_final_slash: bool,
     /// The match is exact: a longer path that begins with the prefix does not match.
     pub is_exact: bool,
-    pub rank: Option<Rank>,
+    pub rank: Option<Priority>,
 }
 
 /// What a [`Router`] finds.
@@ -174,7 +174,7 @@ impl<T> Router<T> {
 }
 
 impl<T> Entry<T> {
-    fn order(&self) -> Option<(Rank, usize)> {
+    fn order(&self) -> Option<(Priority, usize)> {
         Some((self.matching.rank?, self.prefix.len()))
     }
 

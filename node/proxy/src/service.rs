@@ -1,14 +1,15 @@
 //! The tasks of one service, and the choice among them.
 //!
-//! While two versions run, their requests decide whether the release stays. A visitor who could aim
-//! at one version would send only there what fails in both. So the version is drawn at random, and
-//! a request is judged only if nothing but that draw has chosen it.
+//! While two versions run, their requests decide whether the release stays. A client that could
+//! target one version could make it look bad, by sending it requests that fail in both. So the
+//! version is drawn at random, and a request counts for release analysis only if that draw alone
+//! chose its version.
 
 use crate::locality::{Locality, Outcome};
 use crate::meter::KnownPaths;
 use crate::task::{Lease, Task};
 use parking_lot::Mutex;
-use shoal_model::ingress::{Backend, Backends};
+use shoal_model::route::proxy::{Backend, Backends};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -73,7 +74,7 @@ impl Members {
             percent => (usize::from(percent), 100),
         };
         let mut lease = if random_below(whole) < share { new } else { old }.lease();
-        lease.is_judged = true;
+        lease.is_evaluated = true;
         lease
     }
 }
@@ -86,7 +87,7 @@ fn preferable(groups: &[Vec<Arc<Task>>; 2]) -> Vec<Arc<Task>> {
     all().filter(|task| has_choice && task.is_local).cloned().collect()
 }
 
-/// A number that no visitor can foresee: a counter, hashed with a secret key. In a static program
+/// A number that no client can foresee: a counter, hashed with a secret key. In a static program
 /// the crate `rand` opens `/dev/urandom`, which the proxy must not.
 fn random_below(bound: usize) -> usize {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -138,7 +139,7 @@ impl Service {
     }
 
     /// If the last tasks of one of two versions have `left`, lets them linger, unless the service
-    /// has had no recent visitor who could need their files. Returns all tasks that linger.
+    /// has had no recent client who could need their files. Returns all tasks that linger.
     fn linger(&self, left: &[Arc<Task>], staying: &Backends) -> Vec<Arc<Task>> {
         let members = self.members.borrow();
         if members.has_two_versions() && !staying.tasks.is_empty() && self.is_visited() {
@@ -155,7 +156,7 @@ impl Service {
         self.members.borrow().groups.concat()
     }
 
-    /// Notes that a visitor's request is on its way to a task.
+    /// Notes that a client's request is on its way to a task.
     pub(crate) fn visit(&self) {
         *self.visited_at.lock() = Some(Instant::now());
     }
@@ -202,7 +203,8 @@ impl Service {
             (Some(old), Some(new)) => members.draw(old, new),
             (old, new) => old.or(new).or_else(|| all().next())?.lease(),
         };
-        lease.is_judged = (lease.is_judged && tried.is_empty()) || !members.has_two_versions();
+        lease.is_evaluated =
+            (lease.is_evaluated && tried.is_empty()) || !members.has_two_versions();
         Some(members.watched(lease))
     }
 
@@ -269,7 +271,7 @@ impl Service {
             let members = self.members.borrow();
             let is_new_spared = members.has_two_versions()
                 && members.groups[NEW].iter().any(|task| task.seems_starting());
-            first.is_judged &= !is_new_spared;
+            first.is_evaluated &= !is_new_spared;
             return Some(first);
         }
         let mut left_out = self.tasks();
@@ -333,13 +335,13 @@ mod tests {
     #[test]
     fn a_request_that_can_not_be_repeated_spares_a_task_until_it_has_started() {
         let (service, [old, new]) = updating();
-        let answer = |status| new.judge(new.meter.begin(None), status);
+        let answer = |status| new.evaluate(new.meter.begin(None), status);
         let gets_some = |tried: &[Arc<Task>]| {
             (0..100).any(|_| service.choose_for_one_try(80, None, tried).unwrap().task.id == new.id)
         };
         answer(hyper::StatusCode::BAD_GATEWAY);
         assert!(!gets_some(&[]));
-        assert!((0..100).all(|_| !service.choose_for_one_try(80, None, &[]).unwrap().is_judged));
+        assert!((0..100).all(|_| !service.choose_for_one_try(80, None, &[]).unwrap().is_evaluated));
         assert!(gets_some(&[old]));
         answer(hyper::StatusCode::OK);
         assert!(gets_some(&[]));
@@ -387,22 +389,22 @@ mod tests {
     }
 
     #[test]
-    fn a_request_is_judged_only_if_chance_alone_has_chosen_its_version() {
+    fn a_request_is_evaluated_only_if_chance_alone_has_chosen_its_version() {
         let (service, [old, new]) = updating();
-        let is_judged = |sticky: Option<&str>, tried: &[Arc<Task>]| {
-            service.choose(80, sticky.map(str::as_bytes), tried).unwrap().is_judged
+        let is_evaluated = |sticky: Option<&str>, tried: &[Arc<Task>]| {
+            service.choose(80, sticky.map(str::as_bytes), tried).unwrap().is_evaluated
         };
-        assert!(is_judged(None, &[]));
-        assert!(is_judged(Some("of a task that is gone"), &[]));
-        assert!(!is_judged(Some(new.token.as_str()), &[]));
-        assert!(!is_judged(Some(old.token.as_str()), &[]));
-        assert!(!is_judged(None, std::slice::from_ref(&old)));
-        assert!(!service.choose_other_version(&old, 80, &[]).unwrap().is_judged);
+        assert!(is_evaluated(None, &[]));
+        assert!(is_evaluated(Some("of a task that is gone"), &[]));
+        assert!(!is_evaluated(Some(new.token.as_str()), &[]));
+        assert!(!is_evaluated(Some(old.token.as_str()), &[]));
+        assert!(!is_evaluated(None, std::slice::from_ref(&old)));
+        assert!(!service.choose_other_version(&old, 80, &[]).unwrap().is_evaluated);
         let open = new.lease();
-        assert!(!is_judged(None, &[]));
+        assert!(!is_evaluated(None, &[]));
         drop(open);
         new.avoid(80, Duration::from_secs(600));
-        assert!(!is_judged(None, &[]));
+        assert!(!is_evaluated(None, &[]));
     }
 
     #[test]
@@ -410,7 +412,7 @@ mod tests {
         let (service, [_, new]) = updating();
         let mut open = vec![new.lease()];
         assert_eq!(shares(&service, None), [100, 0, 0]);
-        new.judge(new.meter.begin(None), hyper::StatusCode::OK);
+        new.evaluate(new.meter.begin(None), hyper::StatusCode::OK);
         assert!(shares(&service, None)[1] >= 20);
         open.extend((0..48).map(|_| new.lease()));
         assert_eq!(shares(&service, None), [100, 0, 0]);

@@ -23,7 +23,7 @@ pub(crate) struct Shared {
     pub(crate) requests: Arc<Permits>,
     pub(crate) checker: Checker,
     pub(crate) buckets: Buckets,
-    /// See [`shoal_model::ingress::ProxyHealth::arrivals`].
+    /// See [`shoal_model::route::proxy::ProxyHealth::arrivals`].
     pub(crate) arrivals: [AtomicU64; 2],
     pub(crate) balancer: Mutex<Balancer>,
     pub(crate) request_ids: RequestIds,

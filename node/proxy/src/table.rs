@@ -16,13 +16,13 @@ use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{StatusCode, Uri};
 use parking_lot::Mutex;
 use shoal_model::ServiceId;
-use shoal_model::ingress::{
+use shoal_model::primitives::quote::Quote;
+use shoal_model::route::RouteKey;
+use shoal_model::route::proxy::{
     Backends, DURATION_BOUNDS_MS, FailingPath, IngressState, ProxyCounters, ProxyHealth,
     ProxyRoute, ProxySettings, RouteCounters,
 };
-use shoal_model::quote::Quote;
-use shoal_model::request_counts::{RequestCounts, RequestSubject};
-use shoal_model::route::RouteKey;
+use shoal_model::route::request_counts::{RequestCounts, RequestSubject};
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use crate::course::Course;
 use parking_lot::Mutex;
-use shoal_model::request_counts::RequestCounts;
+use shoal_model::route::request_counts::RequestCounts;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

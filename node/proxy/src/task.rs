@@ -5,7 +5,7 @@ use crate::meter::{Attempt, MeterSlot, Origin};
 use crate::vitals::Vitals;
 use hyper::StatusCode;
 use parking_lot::Mutex;
-use shoal_model::ingress::{Backend, MovedPort, TaskCounters};
+use shoal_model::route::proxy::{Backend, MovedPort, TaskCounters};
 use shoal_model::{NodeId, TaskId};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -22,13 +22,13 @@ const IDLE_FOR_UNREPEATABLE: Duration = Duration::from_secs(1);
 const IDLE_LINKS_MAX: usize = 1024;
 /// For so long a task of a new version is on trial. The leader has decided about one that hangs, or
 /// never starts, by then.
-const JUDGED_FOR: Duration = Duration::from_secs(60);
+const EVALUATED_FOR: Duration = Duration::from_secs(60);
 /// A task that has said that it is starting is believed for so long, unless it gives another
 /// answer.
 const STARTING_BELIEVED_FOR: Duration = Duration::from_secs(5);
 /// This many open requests are enough to show that a new version hangs, compared with about as many
 /// that the old one has served, even if any one path is left out of the count.
-const OPEN_FOR_VERDICT: u64 = 48;
+const OPEN_FOR_OUTCOME: u64 = 48;
 /// How long the last tasks of a version are still asked for files after they have left. A browser
 /// asks for the files of a page within this time.
 const LINGER: Duration = Duration::from_secs(3);
@@ -46,13 +46,13 @@ pub(crate) struct Task {
     pub(crate) meter: MeterSlot,
     pub(crate) vitals: Vitals,
     active: AtomicU64,
-    /// The active requests that will end by themselves, so that a stop of the task waits for them.
+    /// The active requests that will end on their own, so that a stop of the task waits for them.
     awaited: AtomicU64,
     /// The [watched](Lease::is_watched) responses that wait for their clients to read on.
     unread: AtomicU64,
     requests: AtomicU64,
     errors: AtomicU64,
-    /// It has answered a visitor or a probe, so its program has loaded.
+    /// It has answered a client or a probe, so its program has loaded.
     has_answered: AtomicBool,
     /// When it said that it is starting, if that was its last answer.
     said_starting_at: Mutex<Option<Instant>>,
@@ -116,15 +116,15 @@ impl Task {
         let mut connections = self.connections.lock();
         if connections.len() == connections.capacity() {
             connections.retain(Cutter::is_open);
-            // Reserving room for as many connections again keeps the amortized cost of the clean-up
-            // constant.
+            // Reserving capacity for as many connections again keeps the amortized cost of the
+            // clean-up constant.
             let open = connections.len();
             connections.reserve(open);
         }
         connections.push(cutter);
     }
 
-    /// The connections that are open now, also those of web sockets.
+    /// The connections that are open now, also those of WebSockets.
     pub(crate) fn connections(&self) -> Vec<Cutter> {
         self.connections.lock().iter().filter(|cutter| cutter.is_open()).cloned().collect()
     }
@@ -135,10 +135,10 @@ impl Task {
 
     /// Whether a task of a new version has so many open requests that more would only wait.
     ///
-    /// One whose requests hang must get enough of them to be judged. But one that has not answered
-    /// at all may still be loading, and probes judge it.
+    /// One whose requests hang must get enough of them for release analysis. But one that has not
+    /// answered at all may still be loading, and is assessed by probes instead.
     pub(crate) fn is_backed_up(&self) -> bool {
-        self.active() >= if self.has_answered.load(Relaxed) { OPEN_FOR_VERDICT } else { 1 }
+        self.active() >= if self.has_answered.load(Relaxed) { OPEN_FOR_OUTCOME } else { 1 }
     }
 
     /// Whether a response that began during a release waits for its client.
@@ -147,7 +147,7 @@ impl Task {
     }
 
     fn is_just_released(&self) -> bool {
-        self.released_at.get().is_some_and(|at| at.elapsed() < JUDGED_FOR)
+        self.released_at.get().is_some_and(|at| at.elapsed() < EVALUATED_FOR)
     }
 
     /// Whether this answer means that a task of a new version is still starting. A web server in
@@ -163,9 +163,9 @@ impl Task {
             && self.said_starting_at.lock().is_some_and(|at| at.elapsed() < STARTING_BELIEVED_FOR)
     }
 
-    /// Counts the answer to a visitor or a probe for the task's version. That of a task which is
+    /// Counts the answer to a client or a probe for the task's version. That of a task which is
     /// starting counts as none.
-    pub(crate) fn judge(&self, attempt: Attempt, status: StatusCode) {
+    pub(crate) fn evaluate(&self, attempt: Attempt, status: StatusCode) {
         if self.note_status(status) {
             attempt.end(status.is_server_error());
         }
@@ -224,7 +224,7 @@ impl Task {
         self.lingers_since.get().is_some_and(|since| since.elapsed() < LINGER)
     }
 
-    /// Whether the task has a request that will end by itself, or may still get one.
+    /// Whether the task has a request that will end on its own, or may still get one.
     pub(crate) fn is_awaited(&self) -> bool {
         self.lingers() || self.awaited.load(SeqCst) > 0
     }
@@ -238,7 +238,7 @@ impl Task {
             is_spoiled: false,
             ends_anyhow: false,
             page: None,
-            is_judged: false,
+            is_evaluated: false,
             is_watched: false,
             is_unread: false,
             stands_in_for: None,
@@ -270,8 +270,8 @@ pub(crate) struct Lease {
     pub(crate) ends_anyhow: bool,
     /// The request, if its answer is a page. That counts only when its body has come.
     pub(crate) page: Option<Attempt>,
-    /// The request counts for the task's version, because the visitor had no say in that choice.
-    pub(crate) is_judged: bool,
+    /// The request counts for the task's version, because the client had no say in that choice.
+    pub(crate) is_evaluated: bool,
     /// Two versions run, so it matters whether the client [holds the task](Task::is_held).
     pub(crate) is_watched: bool,
     is_unread: bool,
@@ -293,26 +293,27 @@ impl Lease {
         }
     }
 
-    /// Counts the request as sent to the task's version, if it [is judged](Self::is_judged).
+    /// Counts the request as sent to the task's version, if it [counts for release
+    /// analysis](Self::is_evaluated).
     pub(crate) fn attempt(&self, origin: Option<Origin>) -> Attempt {
-        self.task.meter.begin(origin.filter(|_| self.is_judged))
+        self.task.meter.begin(origin.filter(|_| self.is_evaluated))
     }
 
-    /// The token of the task that a sticky visitor stays with. One file from the other version
-    /// must not move its session there.
+    /// The token of the task that a sticky client stays with. One file from the other version must
+    /// not move its session there.
     pub(crate) fn sticky_token(&self) -> &str {
         &self.stands_in_for.as_ref().unwrap_or(&self.task).token
     }
 
     /// Keeps a shared HTTP/1 connection from being reused. A task that refuses a body may not have
-    /// read it, and would take it for the next visitor's request. A connection that only one client
+    /// read it, and would take it for the next client's request. A connection that only one client
     /// can use is kept, since its login takes several refusals.
     pub(crate) fn note_refused_body(&mut self) {
         let is_shared = |link: &Link| !link.kind.is_http2 && link.kind.owner.is_none();
         self.is_spoiled |= self.link.as_ref().is_some_and(is_shared);
     }
 
-    /// Whether the response never ends by itself, so that a stop of the task does not wait for it.
+    /// Whether the response never ends on its own, so that a stop of the task does not wait for it.
     pub(crate) const fn is_endless(&self) -> bool {
         !self.is_awaited
     }
@@ -354,8 +355,8 @@ impl Drop for Lease {
             link.close_gently();
             let mut pool = task.pool.lock();
             // Connections that only one client can use must not crowd out those for all.
-            let room = if link.kind.owner.is_some() { IDLE_LINKS_MAX / 2 } else { IDLE_LINKS_MAX };
-            if pool.idle.len() < room && !task.is_removed.load(SeqCst) {
+            let space = if link.kind.owner.is_some() { IDLE_LINKS_MAX / 2 } else { IDLE_LINKS_MAX };
+            if pool.idle.len() < space && !task.is_removed.load(SeqCst) {
                 pool.idle.push((Instant::now(), link));
             }
         }

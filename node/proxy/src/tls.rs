@@ -8,8 +8,8 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use shoal_model::ingress::SiteCertificate;
 use shoal_model::route::Host;
+use shoal_model::route::proxy::SiteCertificate;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

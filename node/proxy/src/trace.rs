@@ -8,14 +8,14 @@ use crate::reply::Content;
 use crate::shared::Shared;
 use crate::table::Route;
 use hyper::{Method, Request, Response, Uri, header};
-use shoal_model::failed_requests::{Cause, FailedRequest, RequestId, SLOW_AFTER};
+use shoal_model::route::failed_requests::{Cause, FailedRequest, RequestId, SLOW_AFTER};
 use std::io;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant, SystemTime};
 
-/// How long a visitor must have waited for an abandoned request to be recorded. One who leaves
-/// sooner has just gone elsewhere.
+/// How long a client must have waited for an abandoned request to be recorded. A client that leaves
+/// sooner has probably just navigated away.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 
 /// One request of a route, to the end of its response. Its record is made when this is dropped.
@@ -99,13 +99,13 @@ impl Trace {
         }
     }
 
-    /// For how long the visitor has waited for the head. The time of its own upload does not count.
+    /// For how long the client has waited for the head. The time of its own upload does not count.
     fn waited(&mut self) -> Duration {
         let upload = self.course.notes().upload.as_ref();
         upload.and_then(|upload| upload.waited()).unwrap_or_else(|| self.started.elapsed())
     }
 
-    /// Why the visitor has no answer of a task. The task at fault becomes the request's task.
+    /// Why the client got no response from a task. The task at fault becomes the request's task.
     fn why_unanswered(&mut self) -> Cause {
         let notes = self.course.notes();
         if self.route.options.is_broken || self.route.redirects.is_none() {
@@ -124,7 +124,7 @@ impl Trace {
         }
     }
 
-    /// What a visitor who leaves now has waited for in vain.
+    /// What the client was still waiting for, if it disconnects now.
     fn why_abandoned(&mut self) -> Option<Cause> {
         let waited = match self.status {
             Some(_) => self.stalled_at?.elapsed(),

@@ -1,4 +1,4 @@
-//! Web sockets and other upgrades. *Invariant:* no byte passes before the backend has agreed with
+//! WebSockets and other upgrades. *Invariant:* no byte passes before the backend has agreed with
 //! status 101.
 
 use crate::client_body::ClientBody;
@@ -38,7 +38,7 @@ impl UpgradeRequest {
     }
 
     /// Takes a response with status 101. The tunnel holds no lease: it would delay every update,
-    /// and never end by itself.
+    /// and never end on its own.
     pub(crate) async fn grant(
         self,
         mut response: Response<Incoming>,

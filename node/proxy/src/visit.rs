@@ -1,11 +1,11 @@
-//! Counts how a visitor's request has ended, for the question whether its route or its path fails.
+//! Records the outcome of a client's request, which is used to detect failing routes and paths.
 
 use crate::meter::Origin;
 use crate::path_history::{Ending, Outcome};
 use crate::reception::Asked;
 use crate::table::Route;
 use hyper::{Response, StatusCode};
-use shoal_model::survey::{Reception, Refusal};
+use shoal_model::route::traffic_poll::{Reception, Refusal};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -43,7 +43,7 @@ impl Visit {
         self.head = Some((version, self.asked.reception(response)));
     }
 
-    /// Notes whether the visitor waits for the task to send more of its answer.
+    /// Notes whether the client waits for the task to send more of its answer.
     pub(crate) fn set_waiting(&mut self, is_waiting: bool) {
         self.waits_since = is_waiting.then(|| self.waits_since.unwrap_or_else(Instant::now));
     }
@@ -75,7 +75,7 @@ impl Visit {
     /// that its pages name is broken, so a 404 counts for all of them together.
     fn ending_of_kind(&self, status: StatusCode) -> Option<(Asked, Ending)> {
         let kind = self.asked.of_its_kind()?;
-        let (Origin::Visitor { client, .. }, Some((version, _))) = (self.origin, self.head) else {
+        let (Origin::Client { client, .. }, Some((version, _))) = (self.origin, self.head) else {
             return None;
         };
         let outcome = match status.as_u16() {
@@ -88,7 +88,7 @@ impl Visit {
 
     /// `None` if the answer shows neither that its path works nor that it is broken.
     fn ending(&self, status: StatusCode) -> Option<Ending> {
-        let Origin::Visitor { client, .. } = self.origin else { return None };
+        let Origin::Client { client, .. } = self.origin else { return None };
         let (version, outcome) = match self.head {
             // The request has reached no task.
             None if status == StatusCode::SERVICE_UNAVAILABLE => return None,
@@ -130,12 +130,12 @@ mod tests {
     use super::*;
     use crate::meter::Meter;
     use crate::table::Table;
-    use shoal_model::ingress::ProxyHealth;
+    use shoal_model::route::proxy::ProxyHealth;
 
     fn visit(route: &Arc<Route>, path: &str, waits_since: Option<Instant>) -> Visit {
         Visit::begin(
             Arc::clone(route),
-            Origin::visitor([192, 0, 2, 1].into(), path),
+            Origin::user([192, 0, 2, 1].into(), path),
             Asked::of(&format!("GET {path}")),
             waits_since,
         )
@@ -152,7 +152,7 @@ mod tests {
         drop(visit(route, "/", None));
         drop(visit(route, "/", long_ago));
         visit(route, "/", long_ago).answered(StatusCode::OK, false);
-        let counted = meter.take().visitors();
+        let counted = meter.take().users();
         assert_eq!((counted.served, counted.failed), (1, 1));
         assert_eq!(table.counters(ProxyHealth::default()).routes[&route.key].given_up, 1);
     }
@@ -170,7 +170,7 @@ mod tests {
             let route = table.routes().next().unwrap();
             let earlier = (0..8).map(|_| (1, (page("/app.111.js"), 200)));
             for (version, (asked, status)) in earlier.chain(answers.into_iter().map(|it| (2, it))) {
-                let origin = Origin::visitor([192, 0, 2, 1].into(), asked.uri.path());
+                let origin = Origin::user([192, 0, 2, 1].into(), asked.uri.path());
                 let response = Response::builder().status(status).body(()).unwrap();
                 let mut visit = Visit::begin(Arc::clone(route), origin, asked, None);
                 visit.note_head(version, &response);

@@ -48,7 +48,7 @@ impl Vitals {
         vitals.fault = None;
     }
 
-    /// A check that `began` then has failed. It does not count if a visitor has got an answer
+    /// A check that `began` then has failed. It does not count if a client has got an answer
     /// meanwhile.
     pub(crate) fn failed(&self, port: u16, fault: Fault, began: Instant) {
         let mut ports = self.0.lock();

@@ -2,7 +2,7 @@
 
 use crate::storage::{Storage, StorageError, home_bytes};
 use shoal_engine::{ContainerInfo, EngineHandle, ListFilter, tree_bytes};
-use shoal_model::images::Needs;
+use shoal_model::messages::images::Needs;
 use shoal_wire::v1::disk::{DiskItem, DiskKind, DiskShare, NodeDisk};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

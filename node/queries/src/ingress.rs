@@ -1,11 +1,11 @@
-//! Answers the leader's questions about whether visitors get through to a proxy.
+//! Answers the leader's questions about whether clients get through to a proxy.
 
 use futures_util::future::{self, BoxFuture};
-use shoal_model::ingress::{PROXY_PORTS, ProxyHealth};
-use shoal_model::ingress_check::{
+use shoal_model::route::probe::{ProbeRoutes, RouteResponses};
+use shoal_model::route::proxy::{PROXY_PORTS, ProxyHealth};
+use shoal_model::route::reachability::{
     CONNECT_TIMEOUT, IngressCheck, PROXY_TIMEOUT, PortAccess, ProxyCheck,
 };
-use shoal_model::route_probe::{ProbeRoutes, RouteResponses};
 use shoal_overlay_net::local::firewall::Firewall;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(crate) async fn check_proxy(proxy: &dyn OwnProxy) -> ProxyCheck {
 pub(crate) async fn check(proxy: &dyn OwnProxy) -> IngressCheck {
     let read =
         || Firewall::read().ok().map(|firewall| PROXY_PORTS.map(|port| firewall.access(port)));
-    // The firewall is read before the proxy's health, so that no visitor from before a new rule
+    // The firewall is read before the proxy's health, so that no client from before a new rule
     // seems to have come in spite of that rule.
     let firewall =
         shoal_spawn::spawn_blocking(read).await.ok().flatten().unwrap_or([PortAccess::Open; 2]);

@@ -6,7 +6,7 @@ use shoal_engine::{EngineError, EngineHandle, ErrorKind, Log, LogEntry, LogOptio
 use shoal_history::grep::{Grep, Lines};
 use shoal_history::logs::{KeptLog, KeptLogs};
 use shoal_model::control::{LogLine, LogsRequest};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{ServiceId, TaskId, Timestamp};
 use std::collections::{BTreeMap, VecDeque};

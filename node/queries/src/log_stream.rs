@@ -42,7 +42,7 @@ async fn send_further(mut sender: RpcSender, mut further: mpsc::Receiver<Vec<Tas
     drop(further);
     // A node that has sent everything stops listening, but its lines still have to be read.
     if let Err(err) = sender.send(&Vec::<TaskId>::new()).await {
-        tracing::trace!(%err, "a node takes no further tasks to follow");
+        tracing::trace!(%err, "a node can't follow the logs of more tasks");
     }
     std::future::pending().await
 }

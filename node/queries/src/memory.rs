@@ -1,9 +1,10 @@
-//! Measures the memory of this node and of its tasks, for a manager that looks for room.
+//! Measures the memory of this node and of its tasks, for a manager that looks for a node with free
+//! memory.
 
 use shoal_engine::{ContainerInfo, EngineHandle, ListFilter, Meter};
 use shoal_history::usage::{Recorder, Sample};
-use shoal_model::error::chain;
-use shoal_model::readings::{MemoryReading, TaskMemory};
+use shoal_model::monitoring::readings::{MemoryReading, TaskMemory};
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{TaskId, Timestamp};
 use std::cmp::Reverse;

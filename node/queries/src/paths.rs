@@ -1,8 +1,8 @@
 //! Looks at the paths that tasks bind. Any of them may be on a network file system that hangs.
 
 use shoal_engine::EngineHandle;
-use shoal_model::error::chain;
-use shoal_model::host_path::{InspectPaths, PathKind, PathReport};
+use shoal_model::primitives::error::chain;
+use shoal_model::storage::host_path::{InspectPaths, PathKind, PathReport};
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
@@ -54,8 +54,8 @@ fn report(path: &Path) -> io::Result<PathReport> {
         found => found?,
     };
     let is_empty = if found.is_dir() {
-        // A folder that can't be read counts as not empty, because a file server may let the task's
-        // user read it and refuse root.
+        // A directory that can't be read counts as not empty, because a file server may let the
+        // task's user read it and refuse root.
         path.read_dir().is_ok_and(|mut entries| {
             entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == "lost+found"))
         })

@@ -4,7 +4,7 @@ use crate::storage::{Storage, StorageError, home_bytes};
 use shoal_build::{CacheUsage, PruneOptions};
 use shoal_engine::EventType;
 use shoal_image::Image;
-use shoal_model::reach::TASK_ID_LABEL;
+use shoal_model::messages::task_access::TASK_ID_LABEL;
 use shoal_wire::v1::disk::{DiskKind, NodePruned, PruneNode, PrunedShare};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,15 +1,15 @@
 //! The questions that the API asks nodes, each with its answer, its deadline and its bounds.
 //!
-//! The manager's own questions are [`shoal_model::automation::ReadTaskLoads`] and those of
-//! [`shoal_model::ingress_check`].
+//! The manager's own questions are [`shoal_model::service::automation::ReadTaskLoads`] and those of
+//! [`shoal_model::route::reachability`].
 
 use crate::disk::LARGEST_MAX;
 use crate::json::{self, ResourcesRequest};
 use shoal_history::{audit, events, requests, usage};
 use shoal_model::control::{LogLine, LogsRequest};
-use shoal_model::error::printable;
-use shoal_model::query::NodeQuery;
-use shoal_model::reach::ReachRequest;
+use shoal_model::messages::task_access::ReachRequest;
+use shoal_model::primitives::error::printable;
+use shoal_model::rpc::query::NodeQuery;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::volume::feed::{BackupQuery, ListedBackup};
 use shoal_model::volume::restore::{FilePart, FileQuery};

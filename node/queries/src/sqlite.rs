@@ -1,7 +1,7 @@
 //! Looks for SQLite files in the directories that tasks write.
 
 use shoal_engine::EngineHandle;
-use shoal_model::sqlite::{DataDirectory, FindSqlite, HEADER};
+use shoal_model::storage::sqlite::{DataDirectory, FindSqlite, HEADER};
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::OpenOptions;
 use std::io::{self, ErrorKind, Read as _};

@@ -3,8 +3,8 @@
 use shoal_agent::images::Spread;
 use shoal_build::{BuildError, Builder};
 use shoal_engine::{EngineError, EngineHandle, ErrorKind, btrfs, tree_bytes};
-use shoal_model::error::chain;
-use shoal_model::images::Needs;
+use shoal_model::messages::images::Needs;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::io;
 use std::path::Path;

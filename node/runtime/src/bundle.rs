@@ -38,8 +38,8 @@ pub struct ShimSpec {
     pub log: LogConfig,
     /// `CLOCK_BOOTTIME` nanoseconds at which the container is killed, unless renewed before.
     pub fencing_deadline_ns: Option<u64>,
-    /// The signal that asks the program to stop, [shortly](shoal_model::fence::grace) before that
-    /// deadline.
+    /// The signal that asks the program to stop, [shortly](shoal_model::primitives::fencing::grace)
+    /// before that deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing_signal: Option<i32>,
     /// Run a small reaper as process 1, and the program as its child (`docker run --init`).

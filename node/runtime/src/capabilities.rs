@@ -2,7 +2,7 @@
 
 use nix::errno::Errno;
 use oci_spec::runtime::{Capabilities, Capability, LinuxCapabilities};
-use shoal_model::container::CAPABILITIES;
+use shoal_model::spec::container::CAPABILITIES;
 
 /// A container's default capabilities.
 pub const DEFAULT: [Capability; 14] = [

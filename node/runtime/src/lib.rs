@@ -16,7 +16,8 @@
 //!   credentials, seccomp, and finally `exec`.
 //! * `proto` is the protocol between client and shim. `logs` has the writer and the reader of log
 //!   files.
-//! * [`oom_score`], [`Groups`] and [`NodeGroup`] tell the kernel who gives way on a full node.
+//! * [`oom_score`], [`Groups`] and [`NodeGroup`] tell the kernel what to kill or throttle first on
+//!   an overloaded node.
 //! * [`sandbox`] confines the node's own helper processes, which are no containers.
 //!
 //! # What it never does

@@ -3,7 +3,7 @@
 //! The kernel adds a process's share of the machine's memory, in thousandths, to its score, and
 //! kills the one with the highest sum. Children inherit the score.
 
-use shoal_model::rank::Rank;
+use shoal_model::task::priority::Priority;
 use std::{fs, io};
 
 const OWN_FILE: &str = "/proc/self/oom_score_adj";
@@ -15,12 +15,12 @@ const DAEMON: i32 = -900;
 /// of the two by far.
 pub const PROXY: i32 = -600;
 
-/// The OOM score for `Rank::WithData`. With a lower one, the kernel would kill all of the machine's
-/// own services before a database that leaks memory.
+/// The OOM score for `Priority::WithData`. With a lower one, the kernel would kill all of the
+/// machine's own services before a database that leaks memory.
 const WITH_DATA: i32 = -500;
 
 /// The score for a rank. Plain containers and the machine's own programs have zero.
-pub fn of(rank: Rank) -> i32 {
+pub fn of(rank: Priority) -> i32 {
     by_rank(rank, own() <= WITH_DATA)
 }
 
@@ -57,12 +57,12 @@ fn own() -> i32 {
 
 /// The OOM score for a rank. Where no score can be negative, Shoal's own processes have zero, and
 /// all ranks get positive scores.
-const fn by_rank(rank: Rank, may_be_negative: bool) -> i32 {
+const fn by_rank(rank: Priority, may_be_negative: bool) -> i32 {
     match (rank, may_be_negative) {
-        (Rank::Chore, _) => 1_000,
-        (Rank::WithoutData, true) => 300,
-        (Rank::WithoutData, false) => 800,
-        (Rank::WithData, true) => WITH_DATA,
-        (Rank::WithData, false) => 50,
+        (Priority::Chore, _) => 1_000,
+        (Priority::WithoutData, true) => 300,
+        (Priority::WithoutData, false) => 800,
+        (Priority::WithData, true) => WITH_DATA,
+        (Priority::WithData, false) => 50,
     }
 }

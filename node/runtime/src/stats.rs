@@ -13,10 +13,10 @@ pub struct Stats {
     pub block_io: Vec<BlockIoStats>,
 }
 
-/// Processor time.
+/// CPU time.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct CpuStats {
-    /// The total processor time in nanoseconds.
+    /// The total CPU time in nanoseconds.
     pub usage_ns: u64,
     /// In user mode, nanoseconds.
     pub user_ns: u64,

@@ -15,7 +15,8 @@ pub(crate) async fn check_volume(context: &Context, name: &str) -> Result<()> {
     let is_renamed = name != context.volume().name;
     match context.engine.volume_local(name).await? {
         None => failed(
-            "does not exist; `shoal volume ls --cluster` lists what is set aside, and on which node",
+            "does not exist; `shoal volume ls --cluster` lists the retained volumes and their \
+             nodes",
         ),
         Some(local) if !local.is_on_disk => {
             failed("is on a device or with a plugin, and not in the data root")
@@ -28,16 +29,16 @@ pub(crate) async fn check_volume(context: &Context, name: &str) -> Result<()> {
     }
 }
 
-/// Copies a folder into the staged volume. A folder that changes meanwhile would give a torn copy,
-/// and is refused.
-pub(crate) async fn copy_folder(
+/// Copies a directory into the staged volume. A directory that changes meanwhile would give a torn
+/// copy, and is refused.
+pub(crate) async fn copy_directory(
     context: &Context,
     operation: OperationId,
-    folder: &Path,
+    directory: &Path,
 ) -> Result<()> {
-    let given = folder.to_owned();
+    let given = directory.to_owned();
     let data_root = context.data_root().to_owned();
-    let from = blocking(move || check_folder(&given, &data_root)).await?;
+    let from = blocking(move || check_directory(&given, &data_root)).await?;
     let to = context.stage(operation).await?.data;
     let limits = Limits::default();
     let _cancel = limits.cancel.clone().drop_guard();
@@ -58,21 +59,23 @@ pub(crate) async fn copy_folder(
     .await
 }
 
-/// Returns the folder's canonical path. Refuses the usual mistaken paths, such as an empty folder,
-/// which would give a database an empty volume. Blocks.
-fn check_folder(given: &Path, data_root: &Path) -> Result<std::path::PathBuf> {
-    let folder = given.canonicalize().map_err(VolumeError::disk("find", given))?;
-    let entries = std::fs::read_dir(&folder).map_err(VolumeError::disk("read", &folder))?;
+/// Returns the directory's canonical path. Refuses the usual mistaken paths, such as an empty
+/// directory, which would give a database an empty volume. Blocks.
+fn check_directory(given: &Path, data_root: &Path) -> Result<std::path::PathBuf> {
+    let directory = given.canonicalize().map_err(VolumeError::disk("find", given))?;
+    let entries = std::fs::read_dir(&directory).map_err(VolumeError::disk("read", &directory))?;
     let names: Vec<_> = entries.flatten().take(3).map(|entry| entry.file_name()).collect();
-    let why =
-        if data_root.canonicalize().is_ok_and(|root| root.join("volumes").starts_with(&folder)) {
-            "contains this node's own volumes"
-        } else if names.is_empty() {
-            "is empty; `shoal volume reset` gives a task an empty volume"
-        } else if names.iter().all(|name| name == "_data" || name == "opts.json") {
-            "is the folder of a Docker volume; its files are in `_data` there"
-        } else {
-            return Ok(folder);
-        };
+    let why = if data_root
+        .canonicalize()
+        .is_ok_and(|root| root.join("volumes").starts_with(&directory))
+    {
+        "contains this node's own volumes"
+    } else if names.is_empty() {
+        "is empty; `shoal volume reset` gives a task an empty volume"
+    } else if names.iter().all(|name| name == "_data" || name == "opts.json") {
+        "is the directory of a Docker volume; its files are in `_data` there"
+    } else {
+        return Ok(directory);
+    };
     Err(VolumeError::Failed(format!("`{}` {why}", given.display())))
 }

@@ -9,11 +9,11 @@ use crate::restic::{Content, Restic};
 use crate::retention::{INSTANT, WITH};
 use crate::review::{self, BACKUP, Expected, Review};
 use crate::round::{Member, Taken};
-use shoal_model::error::chain;
-use shoal_model::volume::checks::CheckVerdict;
+use shoal_model::primitives::error::chain;
+use shoal_model::volume::catalog::{DiskNote, ShortId};
+use shoal_model::volume::checks::CheckOutcome;
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::feed::VolumeOrder;
-use shoal_model::volume::ledger::{DiskNote, ShortId};
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::volume::{BackupPolicy, Repository, VolumeStatus};
 use shoal_model::{OperationId, Timestamp, Volume};
@@ -111,7 +111,7 @@ async fn namesake(restic: &Restic, volume: &Volume) -> Option<ShortId> {
 }
 
 /// Checks the volume's repository.
-pub(crate) async fn check(context: &Context, home: &Path) -> Result<CheckVerdict> {
+pub(crate) async fn check(context: &Context, home: &Path) -> Result<CheckOutcome> {
     let order = context.order.borrow().clone();
     let (policy, restic) = open_own(context, &order)?;
     let expected = expected(context, home, &order, policy).await?;
@@ -152,7 +152,7 @@ fn open_own<'a>(context: &Context, order: &'a VolumeOrder) -> Result<(&'a Backup
     Ok((policy, restic.on_node(context.node_id, order.moved_at, context.engine.node_group())))
 }
 
-/// Gives up as soon as the volume's tasks need the room that `capture` takes.
+/// Aborts as soon as the volume's tasks need the disk space that `capture` uses.
 async fn upload(
     restic: &Restic,
     capture: Capture,
@@ -197,7 +197,7 @@ async fn prepare(context: &Context, restic: &Restic) -> Result<Option<String>> {
         let VolumeStatus { backups, last_operation, .. } = context.volume().status;
         let backed_up_at = backups.last_success.as_ref().map(|last_success| last_success.at);
         let may_have_moved = last_operation.map(|operation| operation.at) > backed_up_at;
-        if restic.is_folder() {
+        if restic.is_directory() {
             return restic.create(&backups, may_have_moved).await;
         }
         let is_allowed = async { order.wait_for(|it| it.may_create_repository).await.is_ok() };

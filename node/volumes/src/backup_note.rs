@@ -1,7 +1,9 @@
-//! The holder's note of its last backup, by which it detects that its own disk was rolled back.
+//! The primary node's local record of its last backup. It lets the node detect that its own disk
+//! was reverted to a snapshot.
 //!
 //! A note is an empty file beside the volume's record, `backed-up.TIME`. It is synced before the
-//! leader hears of it, so only a disk that was rolled back has an older note than the ledger.
+//! leader hears of it, so only a disk that was rolled back has a note that is older than the backup
+//! catalog.
 
 use crate::error::{Result, VolumeError};
 use shoal_model::Timestamp;

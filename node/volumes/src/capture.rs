@@ -1,9 +1,9 @@
-//! A directory that has a volume's files as after a power cut, for a program that takes its time to
-//! read them.
+//! Captures a volume: provides a crash-consistent view of its files that stays unchanged while the
+//! backup program reads it.
 //!
-//! It is a btrfs snapshot, or else a copy for whose last difference the containers are frozen. Its
-//! path is the same for every backup, and no task can redirect a path below it. Several volumes are
-//! taken under one freeze.
+//! The view is a btrfs snapshot if possible. Otherwise it is a copy, and the containers are frozen
+//! while the last changes are copied. Its path is the same for every backup, and no task can
+//! redirect a path below it. Several volumes are taken under one freeze.
 
 use futures_util::FutureExt as _;
 use futures_util::future::{join_all, pending, select_all, try_join_all};
@@ -13,7 +13,7 @@ use nix::sys::statfs::{BTRFS_SUPER_MAGIC, XFS_SUPER_MAGIC, statfs};
 use parking_lot::Mutex;
 use shoal_engine::btrfs::{Snapshot, Store};
 use shoal_engine::{EngineError, EngineHandle, FreezeError, LocalVolume};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_tree::mirror::{Limits, Local, Pass, Summary};
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -45,17 +45,18 @@ pub(crate) enum CaptureError {
     #[error("volume `{0}` has no data on this node's disk")]
     Missing(String),
     #[error(
-        "volume `{name}` changes too much to be taken within a pause of {pause_max:?}: raise `--max-pause`, \
-         {WITHOUT_A_COPY}"
+        "volume `{name}` changes too fast to be captured within a pause of {pause_max:?}: raise \
+         `--max-pause`, {WITHOUT_A_COPY}"
     )]
     PauseTooLong { name: String, pause_max: Duration },
     #[error(
-        "the disk has no room for a temporary copy of volume `{name}`, as {reason}: free some space, {WITHOUT_A_COPY}"
+        "there is not enough disk space for a temporary copy of volume `{name}`, because \
+         {reason}: free some space, {WITHOUT_A_COPY}"
     )]
-    NoRoom { name: String, reason: String },
+    NoSpace { name: String, reason: String },
     #[error(
-        "the backup of volume `{0}` has given way, because its tasks need the room that its snapshot takes: free some \
-         space, or raise `--size`"
+        "the backup of volume `{0}` was cancelled, because its tasks need the disk space that its \
+         snapshot uses: free some space, or raise `--size`"
     )]
     SnapshotInTheWay(String),
     #[error("failed to freeze the containers of volume `{name}`")]
@@ -132,7 +133,7 @@ struct Leavings {
     _lock: File,
 }
 
-/// Takes the files of all volumes at one instant, or else each by itself.
+/// Captures all volumes at the same instant if possible, and otherwise one by one.
 pub(crate) async fn take(engine: &EngineHandle, requests: &[Request]) -> Captures {
     let mut opened = Vec::new();
     for request in requests {
@@ -157,7 +158,7 @@ pub(crate) async fn take(engine: &EngineHandle, requests: &[Request]) -> Capture
     Captures { each, split: split.or(failure) }
 }
 
-/// Returns the pause of each volume, and why they are not of one instant.
+/// Returns how long each volume was paused, and the reason if they were not captured together.
 async fn settle(
     engine: &EngineHandle,
     captures: &[&Capture],
@@ -235,7 +236,7 @@ impl Capture {
     }
 
     /// Returns only if the disk fills up while it has the copy or the snapshot. The volume's tasks
-    /// then need the room more.
+    /// then have priority for the space.
     pub(crate) async fn crowded(&self) -> CaptureError {
         loop {
             tokio::time::sleep(SPACE_WATCH_PERIOD).await;
@@ -252,7 +253,7 @@ impl Capture {
                     let path = self.path.clone();
                     let space = self.blocking(move || Space::of(&path)).await;
                     if space.is_ok_and(|space| space.free_bytes < self.reserve_bytes / 2) {
-                        return self.no_room("it has filled up meanwhile".to_owned());
+                        return self.no_space("the disk filled up during the backup".to_owned());
                     }
                 }
             }
@@ -300,7 +301,7 @@ impl Capture {
             capture.reserve_bytes = reserve_bytes;
             capture.way = Way::Snapshot { home, store };
         } else if !pause_max.is_zero() {
-            capture.reserve_bytes = capture.check_room(&data).await?;
+            capture.reserve_bytes = capture.check_space(&data).await?;
             capture.way =
                 Way::Copy(Arc::new(Mutex::new(Local::scratch(data, capture.path.clone()))));
         }
@@ -329,19 +330,19 @@ impl Capture {
     }
 
     /// Returns the space that must stay free.
-    async fn check_room(&self, data: &Path) -> Result<u64, CaptureError> {
+    async fn check_space(&self, data: &Path) -> Result<u64, CaptureError> {
         let size = shoal_engine::tree_bytes(data.to_owned()).await?;
         let path = self.path.clone();
         let Space { free_bytes, total_bytes, may_share } =
             self.blocking(move || Space::of(&path)).await?;
         // A disk that is nearly full already can still spare a little for a small volume.
         let reserve = (total_bytes / 20).min(RESERVE_BYTES_MAX).min(free_bytes / 10 * 9);
-        let room = free_bytes - reserve;
-        // Reflinks take no room. If they turn out not to work, the pass stops at the reserve.
-        if size > room && !may_share {
+        let space = free_bytes - reserve;
+        // Reflinks use no disk space. If they turn out not to work, the pass stops at the reserve.
+        if size > space && !may_share {
             let size = size.div_ceil(1 << 20);
-            let room = room >> 20;
-            return Err(self.no_room(format!("it needs {size} MiB and {room} MiB can be spared")));
+            let space = space >> 20;
+            return Err(self.no_space(format!("it needs {size} MiB and {space} MiB can be spared")));
         }
         Ok(reserve)
     }
@@ -367,7 +368,7 @@ impl Capture {
             Way::Snapshot { home, .. } => {
                 let nested = || CaptureError::Disk {
                     name: self.name.clone(),
-                    err: io::Error::other("it has got subvolumes inside"),
+                    err: io::Error::other("it now contains btrfs subvolumes"),
                 };
                 self.snapshot(home).await?.ok_or_else(nested).map(Some)
             }
@@ -398,7 +399,7 @@ impl Capture {
         let work = move || mirror.lock().pass(pass, &limits);
         match self.blocking(work).await {
             Err(CaptureError::Disk { err, .. }) if err.kind() == io::ErrorKind::StorageFull => {
-                Err(self.no_room("it would get too full".to_owned()))
+                Err(self.no_space("the disk would get too full".to_owned()))
             }
             passed => passed,
         }
@@ -416,8 +417,8 @@ impl Capture {
         .await
     }
 
-    fn no_room(&self, reason: String) -> CaptureError {
-        CaptureError::NoRoom { name: self.name.clone(), reason }
+    fn no_space(&self, reason: String) -> CaptureError {
+        CaptureError::NoSpace { name: self.name.clone(), reason }
     }
 }
 
@@ -464,7 +465,7 @@ impl Drop for Scratch {
 impl Drop for Leavings {
     fn drop(&mut self) {
         if let Err(err) = empty(&self.path) {
-            tracing::warn!(%err, path = %self.path.display(), "files of a backup are left; the next start removes them");
+            tracing::warn!(%err, path = %self.path.display(), "temporary backup files remain until the daemon restarts");
         }
     }
 }
@@ -494,13 +495,13 @@ fn snapshot_reserve(home: &Path) -> Result<(Store, u64), EngineError> {
     let store = Store::open(home)?;
     // Freeing a snapshot's space takes a moment, so the reserve is doubled. It is at most half of
     // the free space, because a disk that is nearly full needs its backups too.
-    let reserve_bytes = (store.room()?.reserve_bytes * 2).min(unpromised_bytes(&store)? / 2);
+    let reserve_bytes = (store.space()?.reserve_bytes * 2).min(unpromised_bytes(&store)? / 2);
     Ok((store, reserve_bytes))
 }
 
 /// The space that further writes can have. Blocks.
 fn unpromised_bytes(store: &Store) -> Result<u64, EngineError> {
-    Ok(store.room()?.free_bytes.saturating_sub(store.promised_bytes()))
+    Ok(store.space()?.free_bytes.saturating_sub(store.promised_bytes()))
 }
 
 async fn on_disk<T: Send + 'static>(

@@ -1,8 +1,9 @@
-//! The cluster's own state in a repository, with the images that no registry has.
+//! Stores the cluster's own state in a backup repository, along with the images that no registry
+//! has.
 //!
 //! A snapshot is one tar file: `backup.key` and `cluster.bak`, as `shoal swarm restore --key-file`
 //! takes them, and then the entries of an image archive. It is streamed in both directions. So it
-//! needs no room on a manager's disk, and leaves nothing there that autolock would have to seal.
+//! needs no space on a manager's disk, and leaves nothing there that autolock would have to seal.
 
 use crate::error::{Result, VolumeError};
 use crate::promise::Promises;
@@ -15,12 +16,12 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use shoal_engine::EngineHandle;
 use shoal_model::cluster::{Redacted, UnlockKey};
-use shoal_model::digest::Digest;
-use shoal_model::error::chain;
-use shoal_model::reference::Reference;
-use shoal_model::volume::checks::CheckVerdict;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::primitives::error::chain;
+use shoal_model::volume::catalog::Hold;
+use shoal_model::volume::checks::CheckOutcome;
 use shoal_model::volume::credentials::Credentials;
-use shoal_model::volume::ledger::Hold;
 use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::{Cluster, NodeId, Timestamp};
@@ -143,7 +144,7 @@ pub fn write<'a>(
 pub fn check<'a>(
     order: Order<'a>,
     credentials: &'a Credentials,
-) -> BoxFuture<'a, Result<CheckVerdict>> {
+) -> BoxFuture<'a, Result<CheckOutcome>> {
     Box::pin(async move {
         let restic = Restic::new(&order.policy.repository.location, credentials)?;
         review::check(&restic, &order.tag(), order.expected()).await
@@ -213,7 +214,8 @@ fn require_undisputed(newest: &Snapshot, earlier: &[Snapshot]) -> Result<()> {
         format!("{id:.8} of {}, made on {host}", at.format("%F %T UTC"))
     };
     let plain = earlier.iter().rfind(|snapshot| caveat(snapshot).is_none());
-    let plain = plain.map(|plain| format!(", and the last without such doubt is {}", line(plain)));
+    let plain =
+        plain.map(|plain| format!(", and the latest without such a warning is {}", line(plain)));
     Err(VolumeError::Failed(format!(
         "the newest backup, {}, is {}{}: choose one with `--snapshot`",
         line(newest),
@@ -240,8 +242,9 @@ async fn read_state(file: &mut ChildStdout) -> Result<SealedState> {
     let text = read_entry(file, KEY_ENTRY).await.map_err(VolumeError::disk("read", KEY_ENTRY))?;
     let text = text.trim_ascii().strip_prefix(KEY_PREFIX.as_bytes());
     let key = text.and_then(|rest| BASE64_STANDARD_NO_PAD.decode(rest).ok()?.try_into().ok());
-    let key =
-        key.ok_or_else(|| VolumeError::Failed(format!("`{KEY_ENTRY}` in the backup is no key")))?;
+    let key = key.ok_or_else(|| {
+        VolumeError::Failed(format!("`{KEY_ENTRY}` in the backup is not a valid key"))
+    })?;
     let bytes =
         read_entry(file, STATE_ENTRY).await.map_err(VolumeError::disk("read", STATE_ENTRY))?;
     Ok(SealedState { key: Redacted(key), bytes })

@@ -4,7 +4,7 @@ use crate::error::{Result, VolumeError};
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, pending};
 use shoal_engine::EngineHandle;
-use shoal_model::error::{chain, printable};
+use shoal_model::primitives::error::{chain, printable};
 use shoal_model::volume::BackupPolicy;
 use shoal_spawn::JoinHandle;
 use std::sync::Arc;
@@ -103,13 +103,13 @@ async fn run(
         .max_by_key(|task| task.mounts.iter().any(|mount| mount.name == volume && mount.writable));
     let task = task.ok_or_else(|| {
         failed(format!(
-            "no running task mounts volume `{volume}`; start its service, or end the backups with \
-             `shoal volume backup {volume} --off`"
+            "no running task mounts volume `{volume}`; start its service, or turn off backups \
+             with `shoal volume backup {volume} --off`"
         ))
     })?;
     let give_up = async {
         match tokio::time::timeout(COMMAND_TIME_MAX, cancelled).await {
-            Ok(()) => "the backup was given up".to_owned(),
+            Ok(()) => "the backup was cancelled".to_owned(),
             Err(_) => format!("it took more than {} hours", COMMAND_TIME_MAX.as_secs() / 3600),
         }
     };

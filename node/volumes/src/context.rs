@@ -1,11 +1,11 @@
-//! What the jobs for one volume work with.
+//! The context that all jobs for one volume share.
 
 use crate::commands::Turn;
 use crate::error::{Result, VolumeError};
 use crate::round::Rounds;
 use serde::{Deserialize, Serialize};
-use shoal_engine::{EngineHandle, Stamp, VolumeStage};
-use shoal_model::error::{ReportedError, printable};
+use shoal_engine::{EngineHandle, GenerationMarker, VolumeStage};
+use shoal_model::primitives::error::{ReportedError, printable};
 use shoal_model::rpc::Method;
 use shoal_model::volume::Volume;
 use shoal_model::volume::feed::{Held, VolumeOrder, VolumeReport};
@@ -56,7 +56,7 @@ pub struct Context {
     /// This node.
     pub node_id: NodeId,
     /// The volume and its epoch.
-    pub stamp: Stamp,
+    pub marker: GenerationMarker,
     /// The newest order. Clone it to wait for changes.
     pub order: watch::Receiver<VolumeOrder>,
     pub(crate) peers: Arc<dyn Connector>,
@@ -66,7 +66,7 @@ pub struct Context {
     pub(crate) commands_turn: Turn,
 }
 
-/// The first frame of a stream from a holder. The answer is a `Result<(), ReportedError>`.
+/// The first frame of a stream from a primary node. The answer is a `Result<(), ReportedError>`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) volume_id: VolumeId,
@@ -115,8 +115,9 @@ impl Context {
 
     fn note(&self, change: impl FnOnce(&mut Noted)) {
         self.reports.send_if_modified(|reports| {
-            let noted = reports.get_mut(&self.stamp.volume_id);
-            let Some(noted) = noted.filter(|report| report.report.epoch == self.stamp.epoch) else {
+            let noted = reports.get_mut(&self.marker.volume_id);
+            let Some(noted) = noted.filter(|report| report.report.epoch == self.marker.epoch)
+            else {
                 return false;
             };
             let before = noted.clone();
@@ -125,7 +126,8 @@ impl Context {
         });
     }
 
-    /// Changes the holder's part of the report, which exists while a holder's jobs run.
+    /// Updates the primary node's part of the report. That part exists only while the primary's
+    /// jobs run.
     pub fn report_held(&self, change: impl FnOnce(&mut Held)) {
         self.report(|report| report.held.as_mut().map_or((), change));
     }
@@ -135,7 +137,7 @@ impl Context {
         let volume = self.volume();
         VolumeStage {
             operation,
-            stamp: Stamp { epoch: volume.next_epoch(), ..self.stamp },
+            marker: GenerationMarker { epoch: volume.next_epoch(), ..self.marker },
             layout: volume.wanted_layout(),
             size_bytes: volume.policy.image_size_bytes(),
             name: volume.name,
@@ -145,8 +147,8 @@ impl Context {
         }
     }
 
-    /// Opens a stream from the holder to another node of the order, and waits until that node has
-    /// accepted it.
+    /// Opens a stream from the primary node to another node of the order, and waits until that node
+    /// has accepted it.
     ///
     /// # Errors
     /// The node can't be reached, or its own order does not agree yet.
@@ -158,7 +160,7 @@ impl Context {
             let expect = Expect::Node(node_id, peer.key);
             let mut stream = self.peers.open(peer.addr, expect, method).await?;
             stream
-                .send(&Hello { volume_id: self.stamp.volume_id, epoch: self.stamp.epoch })
+                .send(&Hello { volume_id: self.marker.volume_id, epoch: self.marker.epoch })
                 .await?;
             match stream.recv::<Result<(), ReportedError>>().await?.ok_or(StreamError::Truncated)? {
                 Ok(()) => Ok(stream),

@@ -1,4 +1,5 @@
-//! What the counts of a retention keep. They mean what they mean to `restic forget`.
+//! Computes which backups the counts of a retention policy keep, with the same meaning as in
+//! `restic forget`.
 
 use shoal_model::Timestamp;
 use shoal_model::volume::Retention;

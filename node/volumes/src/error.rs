@@ -24,7 +24,7 @@ pub enum VolumeError {
     Connect(#[from] TransportError),
     #[error("the stream to the other node broke")]
     Stream(#[from] StreamError),
-    /// A reason that may pass by itself, in words for the user.
+    /// A possibly temporary failure, with a message for the user.
     #[error("{0}")]
     Unavailable(String),
     /// A reason that only the user can remove, in words for the user.
@@ -44,7 +44,7 @@ impl VolumeError {
         }
     }
 
-    /// The holder does not have the data.
+    /// The primary node does not have the data.
     pub(crate) fn missing(volume: &str) -> Self {
         Self::Failed(format!(
             "the data of volume `{volume}` is missing on its node; use `shoal volume restore {volume}`, or \

@@ -2,7 +2,7 @@
 
 use crate::context::{Noted, Reports};
 use shoal_engine::EngineHandle;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{VolumeOrder, VolumeOrders, VolumeReport, VolumeReports};
 use shoal_model::volume::found::{FOUND_MAX, FoundData};
@@ -97,7 +97,7 @@ impl VolumeFeed {
         let found = self.engine.volume_found().await;
         let mut found = found
             .inspect_err(|err| {
-                tracing::warn!(err = chain(err), "failed to read the stamps of volumes")
+                tracing::warn!(err = chain(err), "failed to read volume generation markers")
             })
             .ok()?;
         found.truncate(FOUND_MAX);

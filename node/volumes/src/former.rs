@@ -1,4 +1,5 @@
-//! Sets the data of earlier epochs aside, and removes it when the leader says so.
+//! Keeps the data of earlier epochs as retained volumes, and removes it when the leader orders
+//! that.
 
 use crate::context::Context;
 use crate::copies;
@@ -6,7 +7,7 @@ use crate::error::Result;
 use crate::orders::is_former_data;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use shoal_engine::Stamp;
+use shoal_engine::GenerationMarker;
 use shoal_model::stack::PREVIEW_LABEL;
 use shoal_model::volume::Fate;
 use shoal_model::volume::feed::VolumeOrder;
@@ -34,11 +35,15 @@ async fn follow(context: &Context, former: &FormerData) {
     context.insist(move || await_removal(context, former.epoch).boxed()).await;
 }
 
-/// Tells the leader once the user has removed the data that was set aside, so that it is no longer
-/// listed.
+/// Tells the leader once the user has removed the retained volume, so that it is no longer listed.
 async fn await_removal(context: &Context, epoch: u64) -> Result<()> {
     let mut disk = context.engine.volume_found_changes();
-    while context.engine.volume_find_aside(Stamp { epoch, ..context.stamp }).await?.is_some() {
+    while context
+        .engine
+        .volume_find_aside(GenerationMarker { epoch, ..context.marker })
+        .await?
+        .is_some()
+    {
         if disk.changed().await.is_err() {
             return Ok(());
         }
@@ -57,10 +62,10 @@ fn report_aside(context: &Context, epoch: u64, name: Option<String>) {
 }
 
 async fn settle(context: &Context, former: &FormerData) -> Result<()> {
-    let stamp = Stamp { epoch: former.epoch, ..context.stamp };
-    let mut name = match context.engine.volume_find_aside(stamp).await? {
+    let marker = GenerationMarker { epoch: former.epoch, ..context.marker };
+    let mut name = match context.engine.volume_find_aside(marker).await? {
         Some(name) => Some(name),
-        None => set_aside(context, former, stamp).await?,
+        None => set_aside(context, former, marker).await?,
     };
     if former.fate == Fate::Discard
         && let Some(name) = name.take()
@@ -84,34 +89,38 @@ pub(crate) async fn is_foreign(context: &Context) -> Result<bool> {
 }
 
 /// Renames the volume that still has the name, if it is that data and not a new one of the user's.
-async fn set_aside(context: &Context, former: &FormerData, stamp: Stamp) -> Result<Option<String>> {
+async fn set_aside(
+    context: &Context,
+    former: &FormerData,
+    marker: GenerationMarker,
+) -> Result<Option<String>> {
     let volume = context.volume();
     // The leader may have switched the volume to this data, and another operation may have replaced
     // it before this node had put it in place. It is then still staged.
     let staged = context.engine.volume_staged().await?;
-    if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.stamp == Some(stamp)) {
+    if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.marker == Some(marker)) {
         return Ok(Some(context.engine.volume_set_staged_aside(staged.operation).await?));
     }
     if let Some(snapshot) = former.copy_snapshot {
-        // Once the leader knows the name under which the old data was set aside, the standby copy
+        // Once the leader knows the name under which the old data was retained, the standby copy
         // holds the new data, and is left alone.
-        return match former.aside_as {
+        return match former.retained_as {
             Some(_) => Ok(None),
-            None => copies::set_aside(context, stamp, snapshot).await,
+            None => copies::set_aside(context, marker, snapshot).await,
         };
     }
     let Some(local) = context.engine.volume_local(&volume.name).await? else { return Ok(None) };
     let is_that_data = if volume.status.is_discarded && former.epoch == 1 {
-        // This is checked here too, because the holder may not have reported yet that the local
-        // volume is not the preview's.
+        // This is checked here too, because the primary node may not have reported yet that the
+        // local volume is not the preview's.
         !is_foreign(context).await?
     } else {
-        is_former_data(&volume, former, local.stamp)
+        is_former_data(&volume, former, local.marker)
     };
     if !is_that_data {
         return Ok(None);
     }
-    let aside = context.engine.volume_set_aside(&volume.name, stamp).await?;
-    tracing::info!(volume = volume.name, aside, "set a volume's former data aside");
+    let aside = context.engine.volume_set_aside(&volume.name, marker).await?;
+    tracing::info!(volume = volume.name, aside, "kept a volume's old data as a retained volume");
     Ok(Some(aside))
 }

@@ -1,4 +1,5 @@
-//! The holder's part: it puts the data in place, guards it, measures it, and backs it up.
+//! The jobs of a volume's primary node (`holder`): activates the data, controls access to it,
+//! measures its size, and backs it up.
 
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
@@ -10,7 +11,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_engine::{Gate, LocalVolume};
 use shoal_model::OperationId;
-use shoal_model::error::{ReportedError, chain};
+use shoal_model::primitives::error::{ReportedError, chain};
 use shoal_model::volume::feed::{Held, Progress, VolumeOrder};
 use shoal_model::volume::found::LocalData;
 use shoal_model::volume::{DataSource, Layout, Step};
@@ -30,7 +31,7 @@ const MEASURE_REST_FACTOR: u32 = 200;
 /// write to the store.
 const SIZE_STEP_DIVISOR: u64 = 20;
 
-/// How often a holder looks for data that it lacks, such as an image that did not mount.
+/// How often a primary node looks for data that it lacks, such as an image that did not mount.
 const MISSING_PERIOD: Duration = Duration::from_secs(30);
 
 /// Puts the staged data of this epoch in place, if there is any.
@@ -40,15 +41,16 @@ async fn try_activate(context: &Context) -> Result<()> {
         volume.status.operation.filter(|operation| operation.step == Step::Activating)
         && let DataSource::Local(LocalData::Volume(from)) = operation.source
     {
-        return Ok(context.engine.volume_adopt(&from, &volume.name, context.stamp).await?);
+        return Ok(context.engine.volume_adopt(&from, &volume.name, context.marker).await?);
     }
     let staged = context.engine.volume_staged().await?;
-    // The staged data is found by its stamp, because the operation that staged it may have been
-    // replaced by another meanwhile.
-    if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.stamp == Some(context.stamp)) {
+    // The staged data is found by its generation marker, because the operation that staged it may
+    // have been replaced by another meanwhile.
+    if let Some(staged) = staged.iter().find(|it| it.is_sealed && it.marker == Some(context.marker))
+    {
         context.engine.volume_activate(staged.operation).await?;
         let volume = context.volume().name;
-        let epoch = context.stamp.epoch;
+        let epoch = context.marker.epoch;
         tracing::info!(volume, epoch, "a volume has new data");
     }
     Ok(())
@@ -75,7 +77,7 @@ pub(crate) async fn activate(context: &Context) {
     context.report(|report| drop(report.operation.take_if(|(id, _)| Some(*id) == failed)));
 }
 
-/// Does all that a holder does after [`activate`], whenever it has the data.
+/// Runs all jobs of the primary node that follow [`activate`], whenever it has the data.
 pub(crate) async fn hold(context: &Context, holdings: &Holdings) {
     let mut orders = context.order.clone();
     let name = context.volume().name;
@@ -107,7 +109,7 @@ async fn lost(context: &Context, mut changed: BoxFuture<'static, ()>) {
         changed.await;
         changed = context.engine.volume_changed(&name);
         let local = context.engine.volume_local(&name).await;
-        if local.is_ok_and(|local| local.is_none_or(|local| local.stamp != Some(context.stamp))) {
+        if local.is_ok_and(|local| local.is_none_or(|local| local.marker != Some(context.marker))) {
             return;
         }
     }
@@ -145,17 +147,17 @@ async fn work_on(context: &Context, holdings: &Holdings, local: LocalVolume) {
 /// The local volume, if it has the data of this epoch and no standby has newer.
 async fn adopt(context: &Context) -> Result<Option<LocalVolume>> {
     let volume = context.volume();
-    let stamp = context.stamp;
+    let marker = context.marker;
     // A new volume that waits for its restore has nothing to do with a local one of the same name.
     let local = context.engine.volume_local(&volume.name).await?;
-    let Some(local) = local.filter(|_| stamp.epoch > 1 || !volume.status.awaits_data) else {
+    let Some(local) = local.filter(|_| marker.epoch > 1 || !volume.status.awaits_data) else {
         return Ok(None);
     };
-    if !is_present_data(&volume, local.stamp) || !local.is_readable {
+    if !is_present_data(&volume, local.marker) || !local.is_readable {
         context.engine.volume_gate(&volume.name, Gate::Closed).await?;
         return Ok(None);
     }
-    context.engine.volume_stamp(&volume.name, stamp).await?;
+    context.engine.volume_marker(&volume.name, marker).await?;
     let newer_copy = copies::find_newer(context, &local.home).await?;
     context.report(|report| report.newer_copy = newer_copy);
     if newer_copy.is_some() {
@@ -230,8 +232,8 @@ async fn back_up(context: &Context, local: &LocalVolume, id: OperationId) {
 }
 
 async fn check_repository(context: &Context, local: &LocalVolume, id: OperationId) {
-    let verdict = backup::check(context, &local.home).await.map_err(|err| ReportedError::of(&err));
-    context.report_held(|held| held.check = Some((id, verdict)));
+    let outcome = backup::check(context, &local.home).await.map_err(|err| ReportedError::of(&err));
+    context.report_held(|held| held.check = Some((id, outcome)));
 }
 
 /// Measures the volume ever less often while containers run on it, and not at all while none does.

@@ -1,4 +1,4 @@
-//! The volumes whose data this node holds, for work that takes several of them at once.
+//! The volumes whose primary is this node, for work that involves several of them at once.
 
 use crate::context::Context;
 use shoal_model::VolumeId;
@@ -17,7 +17,7 @@ pub(crate) struct Holding {
 
 impl Holdings {
     pub(crate) fn add(&self, context: &Context) -> Holding {
-        self.0.send_modify(|all| drop(all.insert(context.stamp.volume_id, context.clone())));
+        self.0.send_modify(|all| drop(all.insert(context.marker.volume_id, context.clone())));
         Holding { holdings: self.clone(), context: context.clone() }
     }
 
@@ -33,7 +33,7 @@ impl Holdings {
 
 impl Drop for Holding {
     fn drop(&mut self) {
-        let id = self.context.stamp.volume_id;
+        let id = self.context.marker.volume_id;
         self.holdings.0.send_if_modified(|all| {
             // The entry is removed only if it is still this worker's, because the volume's next
             // worker may have begun before this one has ended.

@@ -1,29 +1,29 @@
 //! Keeps a volume's btrfs image large enough for its size, and reports where that fails.
 //!
-//! An image is made with room for random writes. Writes in large scattered batches can waste more,
-//! and snapshots add to that, so an image that runs short grows further while its files are within
-//! the size.
+//! An image is created with spare space for random writes. Writes in large scattered batches can
+//! waste more, and snapshots add to that, so an image that runs short grows further while its files
+//! are within the size.
 
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
 use futures_util::FutureExt as _;
 use shoal_engine::LocalVolume;
 use shoal_engine::btrfs::Store;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::volume::status::Shortage;
 use shoal_spawn::blocking;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How often a holder looks at the free space of an image.
+/// How often a primary node checks the free space of an image.
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
-/// Limits how often the files of an image that is short of room are measured: that takes at most `1
-/// / MEASURE_REST_FACTOR` of the time.
+/// Limits how often the files of an image that is short of space are measured: that takes at most
+/// `1 / MEASURE_REST_FACTOR` of the time.
 const MEASURE_REST_FACTOR: u32 = 20;
 
-/// Keeps the volume's btrfs image large enough on its holder. Returns at once for a volume without
-/// an image.
+/// Keeps the volume's btrfs image large enough on its primary node. Returns at once for a volume
+/// without an image.
 pub(crate) async fn tend(context: &Context, local: &LocalVolume) {
     let open = || {
         let home = local.home.clone();
@@ -46,8 +46,9 @@ pub(crate) async fn tend(context: &Context, local: &LocalVolume) {
         let store = store.clone();
         let checked = blocking(move || -> Result<_> {
             let too_small = enlarge(&store, size_bytes, is_within_size)?;
-            let room = store.room()?;
-            Ok(too_small.or((room.free_bytes < room.reserve_bytes).then_some(Shortage::NearlyFull)))
+            let space = store.space()?;
+            Ok(too_small
+                .or((space.free_bytes < space.reserve_bytes).then_some(Shortage::NearlyFull)))
         });
         if let Ok(shortage) = checked.await {
             context.report(|report| report.shortage = shortage);
@@ -56,8 +57,8 @@ pub(crate) async fn tend(context: &Context, local: &LocalVolume) {
     }
 }
 
-/// Grows an image to what `size_bytes` needs, and by a further step if it is short of room and
-/// `may_exceed` that. A disk without room is no error, because the image is as usable as before.
+/// Grows an image to what `size_bytes` needs, and by a further step if it is short of space and
+/// `may_exceed` that. A full disk is not an error, because the image is as usable as before.
 /// Blocks.
 ///
 /// # Errors
@@ -83,5 +84,5 @@ pub(crate) fn enlarge(
 /// lies between twice the reserve, where the snapshots of absent standbys are given up, and the
 /// reserve, where all others are.
 fn is_crowded(store: &Store) -> bool {
-    store.room().is_ok_and(|room| room.free_bytes < room.reserve_bytes / 2 * 3)
+    store.space().is_ok_and(|space| space.free_bytes < space.reserve_bytes / 2 * 3)
 }

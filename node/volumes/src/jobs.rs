@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use shoal_backoff::Backoff;
 use shoal_engine::StagedVolume;
 use shoal_model::OperationId;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::volume::feed::{Progress, VolumeOrder};
 use std::time::Duration;
 
@@ -110,9 +110,9 @@ impl Context {
     /// Removes what cancelled operations have staged for the next epoch, so that it can't be
     /// activated by mistake.
     pub(crate) async fn unstage_rivals(&self, operation: OperationId) -> Result<()> {
-        let stamp = Some(self.stage_of(operation).stamp);
+        let marker = Some(self.stage_of(operation).marker);
         for staged in self.engine.volume_staged().await? {
-            if staged.stamp == stamp && staged.operation != operation {
+            if staged.marker == marker && staged.operation != operation {
                 self.engine.volume_unstage(staged.operation).await?;
             }
         }

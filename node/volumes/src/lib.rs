@@ -6,34 +6,35 @@
 //!
 //! # Modules
 //!
-//! * `feed` is the stream to the leader. `worker` runs the jobs for one volume: those of the
-//!   `holder`, which has the data, or those of the `target` of an operation.
+//! * `feed` is the stream to the leader. `worker` runs the jobs for one volume: those of its
+//!   primary node (`holder`), or those of the `target` of an operation.
 //! * [`orders`] says what an order means for this node, in pure functions.
 //! * `moving` moves a volume's files to another node.
 //! * `copies` keeps standby copies by sending snapshots of btrfs. Its streams can also carry a
 //!   move. `images` keeps the btrfs image of a volume large enough.
-//! * `backup` makes backups with the program restic (`restic`). `round` backs several volumes up as
-//!   of one instant. `review` compares the repository with the cluster's ledger, and says whether
-//!   any backup may be removed. `retention` then chooses them, with the help of `counts`.
-//!   `backup_note` is what the volume's own disk remembers of its backups.
-//!   `promise` keeps those whose time has not come.
+//! * `backup` makes backups with the program restic (`restic`). `round` backs up the volumes of a
+//!   consistency group together. `review` compares the repository with the cluster's backup
+//!   catalog, and says whether any backup may be removed. `retention` then chooses them, with the
+//!   help of `counts`. `backup_note` is what the volume's own disk remembers of its backups.
+//!   `promise` protects backups whose original retention period has not expired.
 //! * `settling` tells the leader whether tasks take connections, which a first backup waits for.
-//! * `restore` reads the backups that the leader has chosen. `rehearsal` tests a backup by
+//! * `restore` reads the backups that the leader has chosen. `restore_test` tests a backup by
 //!   restoring it to spare volumes and running the user's command on them, in a container that is
 //!   made like a task's.
 //!
 //! # What it never does
 //!
-//! This crate decides nothing, and in particular never chooses a holder. It has no file system,
-//! backup format or replication protocol of its own. It writes no credentials to disk.
+//! This crate decides nothing, and in particular never chooses a primary node. It has no file
+//! system, backup format or replication protocol of its own. It writes no credentials to disk.
 //!
 //! # Invariants
 //!
-//! * Every step may be cut short and repeated.
+//! * Every step may be interrupted and repeated.
 //! * Data is reported as present only once it is complete and synced.
 //! * Data that is replaced is first renamed, and is removed only when the leader orders it. Apart
 //!   from that, the node deletes only data that it has staged itself.
-//! * A standby copy is never replaced by data from a disk that has gone back since it was sent.
+//! * A standby copy is never replaced by data from a disk that was reverted to a snapshot after the
+//!   copy was sent.
 //! * restic and `btrfs receive` run in a sandbox.
 
 mod adoption;
@@ -56,9 +57,9 @@ mod moving;
 pub mod orders;
 mod pipe;
 mod promise;
-mod rehearsal;
 mod restic;
 mod restore;
+mod restore_test;
 mod retention;
 mod review;
 mod round;

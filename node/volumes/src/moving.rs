@@ -1,8 +1,10 @@
-//! Moves a volume's files from its holder to the target, or into another layout on the same node.
+//! Moves a volume's files from its primary node to the target, or into another layout on the same
+//! node.
 //!
-//! The holder makes passes while the tasks run, and a last one after they have stopped. Each pass
-//! has its own stream and sends only differences, so a break costs no more than a comparison. The
-//! holder keeps offering until its order ends, so neither side has to remember anything.
+//! The primary node copies the data in passes while the tasks run, and makes a last pass after they
+//! have stopped. Each pass has its own stream and sends only differences, so a break costs no more
+//! than a comparison. The primary node keeps offering until its order ends, so neither side has to
+//! remember anything.
 //!
 //! Between two volumes on btrfs a pass sends a snapshot ([`crate::copies::moves`]). Otherwise it
 //! compares the files, which reads all of each file that has changed. A move that can't go on with
@@ -19,7 +21,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use shoal_engine::{Gate, LocalVolume, StagedVolume};
-use shoal_model::error::{ReportedError, chain, printable};
+use shoal_model::primitives::error::{ReportedError, chain, printable};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{Progress, VolumeOrder};
 use shoal_model::volume::{DataSource, Layout, Step};
@@ -40,7 +42,7 @@ const EARLY_PASSES_MAX: u32 = 8;
 /// After a pass with a snapshot that was this short, another one would gain nothing.
 const SETTLED_PASS: Duration = Duration::from_millis(200);
 
-/// The time between two offers while the holder waits for the leader.
+/// The time between two offers while the primary node waits for the leader.
 const OFFER_PERIOD: Duration = Duration::from_secs(2);
 
 /// An operation fails after this many passes in a row that met trouble with the files.
@@ -54,7 +56,7 @@ const STUCK_MAX: Duration = Duration::from_secs(10);
 /// keeps the two nodes apart.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(120);
 
-/// How long the target's order may lag behind the holder's before it refuses the last pass.
+/// How long the target's order may lag behind the primary node's before it refuses the last pass.
 const ORDER_LAG_MAX: Duration = Duration::from_secs(5);
 
 /// A move leaves this part of the target's disk to the tasks there, but no more than
@@ -62,8 +64,8 @@ const ORDER_LAG_MAX: Duration = Duration::from_secs(5);
 const RESERVE_DIVISOR: u64 = 50;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
-/// What the holder wants to do on a stream. The answer is a `Result<bool, ReportedError>`: whether
-/// a pass follows.
+/// What the primary node wants to do on a stream. The answer is a `Result<bool, ReportedError>`:
+/// whether a pass follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Offer {
     Early,
@@ -86,14 +88,14 @@ impl Offer {
     }
 }
 
-/// The operation that takes the holder's data, and its target.
+/// The operation that takes the primary node's data, and its target.
 fn wanted(order: &VolumeOrder) -> Option<(OperationId, NodeId)> {
     let operation = order.volume.status.operation.as_ref()?;
     (operation.source == DataSource::Holder && operation.step != Step::Activating)
         .then_some((operation.id, operation.target))
 }
 
-/// The holder's side of all moves of this epoch. It keeps no snapshots between them.
+/// The primary node's side of all moves of this epoch. It keeps no snapshots between them.
 pub(crate) async fn follow(context: &Context, local: &LocalVolume) {
     let outgoing = (local.layout == Layout::Btrfs).then(|| Outgoing::new(local.home.clone()));
     let outgoing = outgoing.as_ref();
@@ -153,8 +155,8 @@ pub(crate) async fn receive(
     let mut refusal = None;
     while let Some(stream) = streams.recv().await {
         let served = match serve(context, operation, stream, receiver.clone(), &mut refusal).await {
-            // After a passing error the target just waits for the next stream. It is the holder
-            // that tries again.
+            // After a temporary error, the target just waits for the next stream, because the
+            // primary node retries.
             Err(err) if !err.is_lasting() => continue,
             served => served,
         };
@@ -228,7 +230,7 @@ struct Sending<'a> {
     local: Memory<Local>,
     passes: u32,
     previous: Option<Summary>,
-    /// The holder's snapshots for this move. It is `None` while the passes send files.
+    /// The primary node's snapshots for this move. It is `None` while the passes send files.
     outgoing: Option<&'a Outgoing>,
     /// How long the last pass with a snapshot took.
     previous_time: Option<Duration>,
@@ -338,7 +340,7 @@ impl Sending<'_> {
                 format!("volume `{name}` is on a device or with a plugin, which can't move");
             return Err(VolumeError::Failed(reason));
         }
-        engine.volume_stamp(&name, self.context.stamp).await?;
+        engine.volume_marker(&name, self.context.marker).await?;
         Ok(local.data)
     }
 
@@ -401,7 +403,9 @@ async fn serve(
     let accepted = if named == operation {
         accept(context, operation, offer).await
     } else {
-        Err(VolumeError::Unavailable("the target has another order".to_owned()))
+        Err(VolumeError::Unavailable(
+            "the target has different instructions from the leader".to_owned(),
+        ))
     };
     let Ok(Some(mut staged)) = accepted else {
         let answer =
@@ -426,7 +430,9 @@ async fn serve(
     };
     let was_last = matches!(Pipe::run(stream, work).await?, Pass::Last);
     if was_last != (offer == Offer::Last) {
-        return Err(VolumeError::Failed("the holder sent another pass than it offered".to_owned()));
+        return Err(VolumeError::Failed(
+            "the primary node sent a different pass than announced".to_owned(),
+        ));
     }
     conclude(context, operation, offer).await
 }
@@ -446,7 +452,7 @@ async fn serve_snapshot(
         }
         Ok(false) => {}
         Err(err @ VolumeError::Stream(_)) => return Err(err),
-        // The holder is told of this failure in the answer to its next offer.
+        // The primary node learns of this failure in the answer to its next offer.
         Err(err) => {
             *refusal = Some(format!("the target can't receive a snapshot: {}", chain(&err)))
         }
@@ -459,7 +465,11 @@ async fn accept(context: &Context, id: OperationId, offer: Offer) -> Result<Opti
     context.refuse_other_containers()?;
     if offer.pass() == Pass::Last {
         let agreed = tokio::time::timeout(ORDER_LAG_MAX, context.until(is_finishing)).await;
-        let lagging = |_| VolumeError::Unavailable("the target has an older order".to_owned());
+        let lagging = |_| {
+            VolumeError::Unavailable(
+                "the target has outdated instructions from the leader".to_owned(),
+            )
+        };
         agreed.map_err(lagging)?;
     }
     let staged = context.stage(id).await?;

@@ -3,7 +3,7 @@
 //! These are pure functions of the order and of what is on the disk. The workers act on them, and
 //! so do the nodes of the simulation, which have no files.
 
-use shoal_engine::{Gate, Stamp};
+use shoal_engine::{Gate, GenerationMarker};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::VolumeOrder;
 use shoal_model::volume::status::{FormerData, Serial};
@@ -15,17 +15,17 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guard {
     is_closed: bool,
-    /// After a reboot, containers wait until a leader has confirmed the holder.
+    /// After a reboot, containers wait until a leader has confirmed the primary node.
     pub has_copies: bool,
-    /// The holder must report whether all writers are fenced.
+    /// The primary node must report whether all writers are fenced.
     pub fails_over: bool,
     pub has_one_writer: bool,
-    /// A move closes the gate by itself, so the gate is set again after each operation.
+    /// A move also closes the gate, so the gate is set again after each operation.
     operation: Option<OperationId>,
 }
 
 impl Guard {
-    /// The demands on the holder.
+    /// What the order requires of the primary node.
     pub fn of(order: &VolumeOrder) -> Self {
         let volume = &order.volume;
         let operation = volume.status.operation.as_ref();
@@ -51,9 +51,9 @@ impl Guard {
     }
 }
 
-/// The stamp of the volume's present data.
-pub const fn stamp_of(volume: &Volume) -> Stamp {
-    Stamp { volume_id: volume.id, epoch: volume.epoch }
+/// The generation marker of the volume's present data.
+pub const fn marker_of(volume: &Volume) -> GenerationMarker {
+    GenerationMarker { volume_id: volume.id, epoch: volume.epoch }
 }
 
 /// The operation for which the node `own` is to stage data.
@@ -67,7 +67,7 @@ pub fn has_copy(order: &VolumeOrder, own: NodeId) -> bool {
     order.volume.status.copies.iter().any(|copy| copy.node_id == own)
 }
 
-/// Whether the order lets the holder call `method` on the node `own`.
+/// Whether the order lets the primary node call `method` on the node `own`.
 pub fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool {
     let source = staging(order, own).map(|operation| &operation.source);
     if method == Method::VolumeFiles {
@@ -80,27 +80,28 @@ pub fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool {
     }
 }
 
-/// Whether the standby copy of the node `own` is former data that is not set aside yet.
+/// Whether the standby copy of the node `own` is old data that has not been turned into a retained
+/// volume yet.
 pub fn must_set_copy_aside(volume: &Volume, own: NodeId) -> bool {
     let mut own = volume.status.former.iter().filter(|former| former.node_id == own);
-    own.any(|former| former.copy_snapshot.is_some() && former.aside_as.is_none())
+    own.any(|former| former.copy_snapshot.is_some() && former.retained_as.is_none())
 }
 
-/// The id under which a standby copy is staged while it is being set aside.
+/// The id under which a standby copy is staged while it is turned into a retained volume.
 pub(crate) fn copy_staging(volume: &Volume) -> OperationId {
     OperationId::from_bits(volume.id.bits())
 }
 
-/// The serial of the holder's next transfer to a standby. The holder's disk has `noted` the last
-/// one, and the standby's copy is from the transfer `received`. `None`: that copy is newer than
-/// the holder's data, and must stay.
+/// The serial of the primary node's next transfer to a standby. The primary node's disk has `noted`
+/// the last one, and the standby's copy is from the transfer `received`. `None`: that copy is newer
+/// than the primary node's data, and must stay.
 pub fn next_serial(epoch: u64, noted: Option<Serial>, received: Option<Serial>) -> Option<Serial> {
     let last = noted.max(Some(Serial { epoch, number: 0 }));
     last.filter(|_| received <= last).map(Serial::next)
 }
 
-/// The standby with the newest of the copies that, by the record, are newer than the holder's data.
-/// `noted` has the last transfer to each standby that the holder's disk knows of.
+/// The standby with the newest of the copies that, by the record, are newer than the primary node's
+/// data. `noted` has the last transfer to each standby that the primary node's disk knows of.
 pub fn newer_copy(volume: &Volume, noted: &BTreeMap<NodeId, Serial>) -> Option<NodeId> {
     let newer = volume.status.copies.iter().filter(|copy| {
         next_serial(volume.epoch, noted.get(&copy.node_id).copied(), copy.serial).is_none()
@@ -108,19 +109,19 @@ pub fn newer_copy(volume: &Volume, noted: &BTreeMap<NodeId, Serial>) -> Option<N
     newer.map(|copy| copy.node_id).max_by_key(|id| volume.copy_rank(*id))
 }
 
-/// Whether the holder's local volume of that name, whose stamp is `found`, is the data of the
-/// present epoch.
-pub fn is_present_data(volume: &Volume, found: Option<Stamp>) -> bool {
+/// Whether the primary node's local volume of that name, whose generation marker is `found`, is the
+/// data of the present epoch.
+pub fn is_present_data(volume: &Volume, found: Option<GenerationMarker>) -> bool {
     match found.filter(|found| found.volume_id == volume.id) {
-        // The stamp can have a later epoch than the order, if the cluster was restored from a
-        // backup.
+        // The generation marker can have a later epoch than the order, if the cluster was restored
+        // from a backup.
         Some(found) => {
             found.epoch == volume.epoch || (found.epoch > volume.epoch && !is_activating(volume))
         }
-        // Data without a stamp is accepted in the first epoch, where it is whatever the first task
-        // found, and in a later one if it may have been put back by hand. It is never accepted
-        // while standby copies exist, because a volume that somebody has made anew would overwrite
-        // them.
+        // Data without a generation marker is accepted in the first epoch, where it is whatever the
+        // first task found, and in a later one if it may have been restored manually. It is never
+        // accepted while standby copies exist, because a volume that somebody has recreated would
+        // overwrite them.
         None => {
             let is_settled = volume.status.operation.is_none() && !volume.status.awaits_data;
             (volume.epoch == 1 || is_settled) && volume.whole_copies().next().is_none()
@@ -128,28 +129,32 @@ pub fn is_present_data(volume: &Volume, found: Option<Stamp>) -> bool {
     }
 }
 
-/// Whether the local volume of that name, whose stamp is `found`, is this former data and not a new
-/// volume of the user's.
-pub fn is_former_data(volume: &Volume, former: &FormerData, found: Option<Stamp>) -> bool {
-    // Data of the first epoch has no stamp if its node died before its first order. Taking
-    // unstamped data for it is a guess, so that is allowed only for data that is kept.
-    let may_lack_stamp = former.epoch == 1
+/// Whether the local volume of that name, whose generation marker is `found`, is this former data
+/// and not a new volume of the user's.
+pub fn is_former_data(
+    volume: &Volume,
+    former: &FormerData,
+    found: Option<GenerationMarker>,
+) -> bool {
+    // Data of the first epoch has no generation marker if its node died before its first order.
+    // Matching unmarked data is only a guess, so it is allowed only for data that is kept.
+    let may_lack_marker = former.epoch == 1
         && former.fate == Fate::Keep
-        && former.aside_as.is_none()
+        && former.retained_as.is_none()
         && volume.node_id != former.node_id;
-    let stamp = Stamp { volume_id: volume.id, epoch: former.epoch };
-    found.map_or(may_lack_stamp, |found| found == stamp)
+    let marker = GenerationMarker { volume_id: volume.id, epoch: former.epoch };
+    found.map_or(may_lack_marker, |found| found == marker)
 }
 
-/// Whether the node `own` must keep what it has staged for `operation`. `sealed` is the stamp of
-/// that data, if it is whole.
+/// Whether the node `own` must keep what it has staged for `operation`. `sealed` is the generation
+/// marker of that data, if it is whole.
 pub fn needs_staged(
     volume: &Volume,
     own: NodeId,
     operation: OperationId,
-    sealed: Option<Stamp>,
+    sealed: Option<GenerationMarker>,
 ) -> bool {
-    let is_of = |epoch| sealed == Some(Stamp { volume_id: volume.id, epoch });
+    let is_of = |epoch| sealed == Some(GenerationMarker { volume_id: volume.id, epoch });
     volume.status.operation.as_ref().is_some_and(|current| current.id == operation)
         || (operation == copy_staging(volume) && must_set_copy_aside(volume, own))
         || (volume.node_id == own && is_of(volume.epoch))
@@ -158,7 +163,7 @@ pub fn needs_staged(
 
 /// The names of the local volumes whose gates the orders decide. All others are open.
 pub fn guarded_names(orders: &[VolumeOrder], own: NodeId) -> BTreeSet<String> {
-    let is_due = |former: &FormerData| former.node_id == own && former.aside_as.is_none();
+    let is_due = |former: &FormerData| former.node_id == own && former.retained_as.is_none();
     let volumes = orders.iter().map(|order| &order.volume);
     let guarded =
         volumes.filter(|volume| volume.node_id == own || volume.status.former.iter().any(is_due));

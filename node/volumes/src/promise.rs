@@ -1,12 +1,14 @@
-//! Keeps a backup for the time that applied when it was made, whatever a deployer does later. Pure.
+//! Keeps each backup for the retention period that applied when it was created, even if a deployer
+//! changes the settings later. Pure functions.
 //!
-//! A retention counts backups, so a deployer could cut that time short in two ways: by lower
-//! counts, and by more backups. Against the first, a backup is also judged by the settings that its
-//! volume had earlier. Against the second, a later backup is counted only if the schedule of those
-//! settings called for one, or if an admin asked for it. Once settings have ended, the times of
-//! their schedule stand for the backups that they would have made.
+//! A retention policy counts backups, so a deployer could shorten that period in two ways: by
+//! lowering the counts, or by creating more backups. To prevent the first, each backup is also
+//! evaluated under its volume's earlier settings. To prevent the second, a later backup is counted
+//! only if the schedule of those settings called for one, or if an admin asked for it. Once
+//! settings have ended, the times of their schedule stand for the backups that they would have
+//! made.
 
-use shoal_model::schedule::Schedule;
+use shoal_model::primitives::schedule::Schedule;
 use shoal_model::volume::policy::{KEEP_ALL_FOR_DEFAULT, RetentionTerms};
 use shoal_model::{Timestamp, Volume};
 use std::time::Duration;
@@ -151,9 +153,9 @@ impl Successors<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::schedule::Overlap;
+    use shoal_model::primitives::schedule::Overlap;
+    use shoal_model::primitives::zone::Zone;
     use shoal_model::volume::Retention;
-    use shoal_model::zone::Zone;
 
     fn hour(number: i64) -> Timestamp {
         Timestamp::from_seconds(700 * DAY_SECONDS + number * HOUR_SECONDS)

@@ -8,7 +8,7 @@ use crate::restic::{Restic, Snapshot};
 use crate::retention::{INSTANT, WITH};
 use crate::review::{BACKUP, caveat};
 use futures_util::future::BoxFuture;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::Repository;
 use shoal_model::volume::feed::{BackupQuery, ListedBackup};

@@ -1,23 +1,23 @@
-//! Which old backups are removed.
+//! Chooses the old backups to remove.
 //!
-//! The counts mean what they mean to `restic forget`. But that judges each volume by itself, and by
-//! the time of its newest snapshot. It would split the instants of a group, and let a wrong date
-//! push good backups out.
+//! The counts have the same meaning as in `restic forget`. That command is not used to choose,
+//! because it evaluates each volume separately, relative to its newest snapshot. It could keep only
+//! part of a consistency group's backup, and a wrong date could make it delete good backups.
 
 use crate::counts::{CLOCK_ERROR_MAX, counted, day};
 use crate::promise::{ADMIN, ASKED_BY, Made, Promises};
 use crate::restic::{Restic, Snapshot};
 use crate::review::{Obstacle, Review};
 use shoal_model::Timestamp;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::volume::Retention;
 use shoal_model::volume::policy::KEEP_ALL_FOR_DEFAULT;
 use shoal_model::volume::status::Backups;
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
-/// The key of the tag with the id of the backup, on snapshots that are of one instant with all
-/// others that have it.
+/// The key of the tag with the id of the backup, on snapshots that were captured together with all
+/// others that have the same tag.
 pub(crate) const INSTANT: &str = "instant";
 /// The key of the tags with the names of the other volumes of the group.
 pub(crate) const WITH: &str = "with";

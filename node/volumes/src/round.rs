@@ -1,4 +1,4 @@
-//! Backs the volumes of a group up at one instant.
+//! Backs the volumes of a group up at the same instant.
 //!
 //! The worker of each volume opens its own repository and uploads its own files. What the volumes
 //! must do together is done by a *round*, a task that lives as long as any of their backups: it
@@ -31,7 +31,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// How long the volumes whose repositories are ready wait for another. That one is then backed up
-/// by itself.
+/// separately.
 const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long the report of a finished backup waits for the other uploads, and so for the removal of
 /// old backups.
@@ -72,7 +72,7 @@ pub(crate) struct Taken {
     pub(crate) commands: Commands,
     /// The time of the backup, which is the same for all volumes of a round.
     pub(crate) at: Timestamp,
-    /// Why the files are not of one instant with those of the group's other volumes.
+    /// Why the files were not captured together with those of the group's other volumes.
     pub(crate) split: Option<String>,
     pub(crate) receipt: Receipt,
 }
@@ -224,10 +224,11 @@ async fn take(
     let absent = group.iter().find(|name| requests.iter().all(|request| request.name != **name));
     let absent = absent.map(|name| format!("volume `{name}` was not ready for its backup"));
     let is_repeated = members.iter().any(|(member, _)| member.is_repeated);
-    let repeated = is_repeated.then(|| "the backup was cut short, and was made again".to_owned());
+    let repeated = is_repeated.then(|| "the backup was interrupted, and was repeated".to_owned());
     let split = absent.or(repeated).or(split);
     for ((taken, commands, receipt), capture) in ready.into_iter().zip(each) {
-        let capture = capture.map_err(|err| VolumeError::Failed(shoal_model::error::chain(&err)));
+        let capture =
+            capture.map_err(|err| VolumeError::Failed(shoal_model::primitives::error::chain(&err)));
         drop(taken.send(Ok(Taken { capture, commands, at, split: split.clone(), receipt })));
     }
     members

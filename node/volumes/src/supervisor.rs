@@ -5,16 +5,16 @@ use crate::context::{Context, Hello, Noted, Reports};
 use crate::copies;
 use crate::feed::{Orders, Received, VolumeFeed};
 use crate::holdings::Holdings;
-use crate::orders::{expects, guarded_names, has_copy, stamp_of};
-use crate::rehearsal::Rehearser;
+use crate::orders::{expects, guarded_names, has_copy, marker_of};
+use crate::restore_test::RestoreTester;
 use crate::round::Rounds;
 use crate::tidy::Tidy;
 use crate::worker::{self, Inbox};
 use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use shoal_agent::EngineRuntime;
-use shoal_engine::{EngineHandle, Stamp};
-use shoal_model::error::{ReportedError, chain};
+use shoal_engine::{EngineHandle, GenerationMarker};
+use shoal_model::primitives::error::{ReportedError, chain};
 use shoal_model::rpc::Method;
 use shoal_model::volume::feed::{VolumeOrder, VolumeReport};
 use shoal_model::{NodeId, Volume, VolumeId};
@@ -33,7 +33,7 @@ const STREAMS_WAITING_MAX: usize = 2;
 #[derive(Clone)]
 pub struct VolumeSupervisor {
     engine: EngineHandle,
-    rehearser: Rehearser,
+    restore_tester: RestoreTester,
     runtime: EngineRuntime,
     entrances: Arc<Mutex<BTreeMap<VolumeId, Entrance>>>,
     rounds: Rounds,
@@ -68,14 +68,14 @@ struct Worker {
 impl VolumeSupervisor {
     /// A supervisor that only removes leftovers before [`Self::run`].
     ///
-    /// `runtime` makes the containers of rehearsals, and fetches images for standby copies. It must
-    /// not share its directory of secrets with that of the agent.
+    /// `runtime` makes the containers of restore tests, and fetches images for standby copies. It
+    /// must not share its directory of secrets with that of the agent.
     pub fn new(engine: EngineHandle, runtime: EngineRuntime) -> Self {
         crate::review::is_clock_in_doubt();
         let data_root = engine.options().data_root.clone();
         shoal_spawn::spawn_blocking(move || crate::backup::clear_scratch(&data_root));
         Self {
-            rehearser: Rehearser::start(engine.clone(), runtime.clone()),
+            restore_tester: RestoreTester::start(engine.clone(), runtime.clone()),
             runtime,
             rounds: Rounds::new(engine.clone()),
             engine,
@@ -115,13 +115,14 @@ impl VolumeSupervisor {
     /// Makes all volumes ordinary local ones, because the node has left its cluster. No data is
     /// deleted.
     pub async fn release(&self) {
-        self.engine.volume_confirm_stamps(BTreeSet::new());
+        self.engine.volume_confirm_markers(BTreeSet::new());
         if let Err(err) = self.engine.volume_release(BTreeSet::new()).await {
             tracing::warn!(err = chain(&err), "failed to open the volumes of the former cluster");
         }
     }
 
-    /// Serves [`Method::VolumeFiles`] and [`Method::VolumeSnapshot`], for the volume's holder only.
+    /// Serves [`Method::VolumeFiles`] and [`Method::VolumeSnapshot`], for the volume's primary node
+    /// only.
     ///
     /// # Errors
     /// The stream broke.
@@ -187,7 +188,7 @@ impl Crew {
             self.holdings.touch();
             let trusted =
                 held(&newest, self.node_id).filter(|volume| volume.status.doubt.is_none());
-            self.supervisor.engine.volume_confirm_stamps(trusted.map(stamp_of).collect());
+            self.supervisor.engine.volume_confirm_markers(trusted.map(marker_of).collect());
             if let Some(last) =
                 last.replace(Arc::clone(&newest)).filter(|last| last.stream == newest.stream)
             {
@@ -208,12 +209,12 @@ impl Crew {
         let known: BTreeSet<VolumeId> = after.volumes.iter().map(|order| order.volume.id).collect();
         for volume in held(before, self.node_id).filter(|volume| !known.contains(&volume.id)) {
             if let Err(err) =
-                self.supervisor.engine.volume_unstamp(&volume.name, stamp_of(volume)).await
+                self.supervisor.engine.volume_unstamp(&volume.name, marker_of(volume)).await
             {
                 tracing::warn!(
                     volume = volume.name,
                     err = chain(&err),
-                    "a removed volume keeps its stamp"
+                    "failed to clear a removed volume's generation marker"
                 );
             }
         }
@@ -256,7 +257,7 @@ impl Crew {
             operation: None,
             former: Vec::new(),
             copy_snapshots: Vec::new(),
-            rehearsal: None,
+            restore_test: None,
             shortage: None,
             missing_bind: None,
             is_copy_damaged: false,
@@ -280,7 +281,7 @@ impl Crew {
         let context = Context {
             engine: self.supervisor.engine.clone(),
             node_id: self.node_id,
-            stamp: Stamp { volume_id, epoch },
+            marker: GenerationMarker { volume_id, epoch },
             order,
             peers: Arc::clone(&self.peers),
             reports: self.reports.clone(),
@@ -288,13 +289,13 @@ impl Crew {
             commands_turn: Turn::default(),
         };
         let inbox = Inbox { files: files_in.into(), snapshots: snapshots_in.into() };
-        let rehearser = self.supervisor.rehearser.clone();
+        let restore_tester = self.supervisor.restore_tester.clone();
         let runtime = self.supervisor.runtime.clone();
         let task = shoal_spawn::spawn(worker::run(
             context,
             inbox,
             self.holdings.clone(),
-            rehearser,
+            restore_tester,
             runtime,
         ));
         Worker { order: sender, _task: AbortOnDropHandle::new(task) }
@@ -307,7 +308,7 @@ impl Drop for Crew {
     }
 }
 
-/// The volumes of which the node `own` is the holder.
+/// The volumes whose primary node is `own`.
 fn held(orders: &Received, own: NodeId) -> impl Iterator<Item = &Volume> {
     orders.volumes.iter().map(|order| &order.volume).filter(move |volume| volume.node_id == own)
 }

@@ -1,4 +1,4 @@
-//! The target's part in an operation whose data does not come from the holder.
+//! The target's part in an operation whose data does not come from the primary node.
 
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
@@ -41,11 +41,11 @@ async fn attempt(context: &Context, operation: OperationId, source: &DataSource)
         DataSource::Local(LocalData::Volume(name)) => {
             return adoption::check_volume(context, name).await;
         }
-        DataSource::Local(LocalData::Folder(path)) => {
-            adoption::copy_folder(context, operation, path.as_ref()).await?
+        DataSource::Local(LocalData::Directory(path)) => {
+            adoption::copy_directory(context, operation, path.as_ref()).await?
         }
         DataSource::Holder => {
-            return Err(VolumeError::Failed("only the holder has the data".to_owned()));
+            return Err(VolumeError::Failed("only the primary node has the data".to_owned()));
         }
     }
     engine.volume_seal(operation).await?;

@@ -41,7 +41,7 @@ impl Tidy {
             // The orders are read after the list, so they are at least as new as those that
             // anything was staged for.
             let Some(orders) = self.newest() else { break };
-            let sealed = staged.stamp.filter(|_| staged.is_sealed);
+            let sealed = staged.marker.filter(|_| staged.is_sealed);
             let mut volumes = orders.volumes.iter().map(|order| &order.volume);
             if !volumes.any(|volume| needs_staged(volume, self.own, staged.operation, sealed)) {
                 self.engine.volume_unstage(staged.operation).await?;

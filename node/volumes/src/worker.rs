@@ -3,19 +3,19 @@
 use crate::context::{Context, CopyReport};
 use crate::holdings::Holdings;
 use crate::orders::{expects, has_copy, staging};
-use crate::rehearsal::Rehearser;
+use crate::restore_test::RestoreTester;
 use crate::{copies, former, holder, moving, target};
 use futures_util::FutureExt as _;
 use shoal_agent::EngineRuntime;
 use shoal_model::OperationId;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::Method;
 use shoal_model::volume::DataSource;
 use shoal_model::volume::feed::VolumeOrder;
 use shoal_transport::RpcStream;
 use tokio::sync::{Mutex, mpsc};
 
-/// The streams that the holder has opened to this node.
+/// The streams that the primary node has opened to this node.
 pub(crate) struct Inbox {
     pub(crate) files: Mutex<mpsc::Receiver<RpcStream>>,
     pub(crate) snapshots: Mutex<mpsc::Receiver<RpcStream>>,
@@ -26,14 +26,14 @@ pub(crate) async fn run(
     context: Context,
     inbox: Inbox,
     holdings: Holdings,
-    rehearser: Rehearser,
+    restore_tester: RestoreTester,
     runtime: EngineRuntime,
 ) {
     let (context, inbox, own) = (&context, &inbox, context.node_id);
     let is_holder = context.volume().node_id == own;
     let data = async {
         if context.volume().status.doubt.is_some() {
-            // The cluster's record of this volume may be wrong, so the data is not stamped, opened,
+            // The cluster's record of this volume may be wrong, so the data is not marked, opened,
             // copied or removed.
             context.note_looked_at_data();
             if is_holder {
@@ -51,14 +51,15 @@ pub(crate) async fn run(
         }
     };
     let staged = |order: &VolumeOrder| {
-        // A holder that converts its own data needs no stream.
+        // A primary node that converts its own data needs no stream.
         let operation = staging(order, own)
             .filter(|operation| !is_holder || operation.source != DataSource::Holder);
         operation.map(|operation| (operation.id, operation.source.clone()))
     };
     let copied = |order: &VolumeOrder| Some(has_copy(order, own));
     let sent = |order: &VolumeOrder| expects(order, own, Method::VolumeSnapshot).then_some(());
-    let rehearsed = |order: &VolumeOrder| order.rehearsal.as_ref().map(|rehearsal| rehearsal.id);
+    let verified =
+        |order: &VolumeOrder| order.restore_test.as_ref().map(|restore_test| restore_test.id);
     let bound =
         |order: &VolumeOrder| has_copy(order, own).then(|| order.volume.status.binds.clone());
     let images =
@@ -67,7 +68,7 @@ pub(crate) async fn run(
         data,
         context.follow(images, |images| copies::fetch_images(context, &runtime, images).boxed()),
         context.follow(bound, |paths| copies::watch_binds(context, paths).boxed()),
-        context.follow(rehearsed, |_| rehearser.rehearse(context).boxed()),
+        context.follow(verified, |_| restore_tester.test_restore(context).boxed()),
         context.follow(sent, |()| receive_snapshots(context, inbox).boxed()),
         context.follow(copied, |has_copy| keep_copy(context, has_copy).boxed()),
         context.follow(staged, |(id, source)| stage(context, inbox, id, source).boxed()),
@@ -92,8 +93,8 @@ async fn stage(context: &Context, inbox: &Inbox, operation: OperationId, source:
     }
 }
 
-/// Receives on one stream at a time. The holder opens a new one only when it has given the old one
-/// up.
+/// Receives on one stream at a time. The primary node opens a new one only after it has abandoned
+/// the old one.
 async fn receive_snapshots(context: &Context, inbox: &Inbox) {
     let mut streams = inbox.snapshots.lock().await;
     let mut next = streams.recv().await;

@@ -1,11 +1,11 @@
 //! Applies a plan to the kernel.
 //!
 //! [`DataPlane`] owns the packet filter's table, the tunnel, and every route, neighbour and rule of
-//! the overlay on one host. Links, routes and their like are read from the kernel each time and
-//! compared as sets; of the packet filter the last model is kept, and replaced as a whole when it
-//! is not known to be in force. Applying twice changes nothing. A change of services and tasks
-//! alone is applied without looking at the others. Only objects with our tag or our origin are ever
-//! removed.
+//! the overlay on one host. Links, routes and similar objects are read from the kernel each time
+//! and compared as sets. For the packet filter, the last applied model is cached, and the whole
+//! table is replaced if the kernel may differ from it. Applying twice changes nothing. A change of
+//! services and tasks alone is applied without looking at the others. Only objects with our tag or
+//! our origin are ever removed.
 
 mod attach;
 mod diff;
@@ -28,7 +28,7 @@ use crate::ports::HostPort;
 use crate::probe::Outlook;
 use crate::{InstanceTag, conntrack};
 use kernel::Kernel;
-use shoal_model::netstate::NetState;
+use shoal_model::messages::netstate::NetState;
 use shoal_model::{ContainerId, NodeId};
 use shoal_spawn::spawn_blocking;
 use std::collections::{BTreeMap, BTreeSet};
@@ -291,7 +291,7 @@ impl DataPlane {
     /// Deletes stale conntrack entries. Walking all entries is costly on a busy node, so for a
     /// backend that has only left the rotation the walk is skipped unless there are UDP flows.
     ///
-    /// For a new virtual address it is skipped unless the last walk saw a flow to that address.
+    /// For a new virtual IP it is skipped unless the last walk saw a flow to that address.
     /// None can have begun since: the address was in no lease, so it had no route, and the kernel
     /// tracks no packet that it can't deliver. Routes change only with a whole plan, or with that
     /// of a sibling.
@@ -379,7 +379,7 @@ impl DataPlane {
                 write(&filter)?;
                 tracing::warn!(
                     err = &err as &dyn std::error::Error,
-                    "sticky clients could not be kept; they may get other backends"
+                    "failed to preserve sticky sessions; clients may be sent to other backends"
                 );
                 Ok(())
             })

@@ -6,10 +6,10 @@
 //! received the request, and the reply would count as spoofed. So each interface has a routing
 //! table inside the container, and rules send traffic from the interface's addresses to that table.
 //!
-//! The rules exempt traffic that the main table routes correctly, whether the sender has named its
-//! address or not: to an address's own network, and from the way out to the world. The kernel keeps
-//! what it learns of a path's MTU with the route of the sender's address; were there two routes,
-//! some senders would never hear of it.
+//! The rules exempt traffic that the main table routes correctly, whether or not the sender has
+//! bound a source address: to an address's own network, and from the default route's interface to
+//! the internet. The kernel caches a path's MTU on the route for the sender's address. With two
+//! routes, some senders would never learn it.
 
 use super::error::ApplyError;
 use super::interface::InterfaceSpec;

@@ -1,4 +1,4 @@
-//! Names in the networks of this machine alone. They come from the engine, one container at a time.
+//! DNS names in this machine's local networks. They come from the engine, one container at a time.
 
 use serde::{Deserialize, Serialize};
 use shoal_model::ContainerId;
@@ -35,7 +35,7 @@ pub struct LocalPlace {
 
 impl LocalNames {
     /// Whether queries may be forwarded. A container's own name servers are queried from inside its
-    /// namespace, so they open no way out of an internal network.
+    /// namespace, so they give an internal network no outbound access.
     pub(super) fn sees_outside(&self) -> bool {
         !self.nameservers.is_empty() || self.places.iter().any(|place| !place.internal)
     }

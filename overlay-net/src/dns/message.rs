@@ -152,7 +152,7 @@ pub(super) fn set_id(packet: &mut [u8], id: u16) {
 
 /// The classification of an upstream server's response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Judged {
+pub(super) enum Evaluated {
     /// Not a response to this query.
     Foreign,
     /// The server can't or will not answer: another one may.
@@ -162,22 +162,22 @@ pub(super) enum Judged {
 }
 
 /// Whether `answer` is one to `question`. Both are bytes as they travelled.
-pub(super) fn judge(question: &[u8], answer: &[u8]) -> Judged {
+pub(super) fn evaluate(question: &[u8], answer: &[u8]) -> Evaluated {
     let (Some(asked), Some(counts)) = (question_of(question), wire::counts(answer)) else {
-        return Judged::Foreign;
+        return Evaluated::Foreign;
     };
     if id_of(question) != id_of(answer) || answer[FLAGS] & QR == 0 {
-        return Judged::Foreign;
+        return Evaluated::Foreign;
     }
     let code = answer[FLAGS + 1] & 0x0f;
     let repeats = question_of(answer).is_some_and(|other| other.eq_ignore_ascii_case(asked));
     match (repeats, counts[0], code) {
         // An error response without a question counts as this server's failure, because a server
         // that could not parse the query may leave the question out.
-        (false, 0, 1..) => Judged::Failed,
-        (false, _, _) => Judged::Foreign,
-        (true, _, 0 | 1 | 3) => Judged::Good { truncated: answer[FLAGS] & TC != 0 },
-        (true, _, _) => Judged::Failed,
+        (false, 0, 1..) => Evaluated::Failed,
+        (false, _, _) => Evaluated::Foreign,
+        (true, _, 0 | 1 | 3) => Evaluated::Good { truncated: answer[FLAGS] & TC != 0 },
+        (true, _, _) => Evaluated::Failed,
     }
 }
 

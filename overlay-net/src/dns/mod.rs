@@ -1,9 +1,9 @@
-//! Names inside containers.
+//! DNS for containers.
 //!
 //! [`DnsTable`] lists the names: a pure function of the network state that this node has applied,
 //! minus the nodes that it suspects. [`DnsServer`] answers from it, inside each container's network
 //! namespace; it lives in the process that outlives the daemon and keeps answering from its last
-//! table. The engine adds the names of local networks ([`LocalNames`]). No answer is remembered.
+//! table. The engine adds the names of local networks ([`LocalNames`]). Answers are not cached.
 //! [`crate::netd::Names`] is the daemon's handle to it.
 
 mod answer;

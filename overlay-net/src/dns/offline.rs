@@ -1,6 +1,6 @@
 //! The resolver's decisions without its sockets, for the fuzzer.
 
-use super::message::{self, Judged, Querier, Reply, Transport};
+use super::message::{self, Evaluated, Querier, Reply, Transport};
 use super::table::DnsTable;
 use super::zone::Zone;
 use shoal_model::NetworkId;
@@ -26,9 +26,9 @@ impl OfflineResolver {
         let querier = Querier { stack: None, networks: &self.networks, local: None };
         match message::reply_to(&self.zone, querier, question, Transport::Udp, &mut |_| {}) {
             Reply::Answer(answer, _) => Some(answer),
-            Reply::Forward { failure } => Some(match message::judge(question, upstream) {
-                Judged::Good { .. } => message::fit_for_udp(question, upstream.to_vec()),
-                Judged::Failed | Judged::Foreign => failure,
+            Reply::Forward { failure } => Some(match message::evaluate(question, upstream) {
+                Evaluated::Good { .. } => message::fit_for_udp(question, upstream.to_vec()),
+                Evaluated::Failed | Evaluated::Foreign => failure,
             }),
             Reply::Nothing => None,
         }

@@ -1,7 +1,7 @@
-//! The rules inside a container's network namespace that bring questions to its resolver.
+//! The rules inside a container's network namespace that redirect DNS queries to its resolver.
 //!
-//! The resolver listens on ports of its own at 127.0.0.11, and packets to port 53 there are sent on
-//! to them. Were it bound to port 53 itself, a container that binds 0.0.0.0:53 would be refused.
+//! The resolver listens on ports of its own at 127.0.0.11, and packets to port 53 there are
+//! redirected to them. If it used port 53, the container could not bind 0.0.0.0:53.
 
 use super::options::RESOLVER;
 use crate::nft::{self, Batch, ChainHook, ChainKind, Expr, Meta, NftError, Rule};

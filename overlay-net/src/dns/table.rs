@@ -1,8 +1,8 @@
-//! Which names there are: a pure function of the network state and of this node's own view of it.
+//! The table of DNS names: a pure function of the network state and of this node's own view of it.
 
 use crate::probe::Outlook;
 use serde::{Deserialize, Serialize};
-use shoal_model::netstate::{EndpointId, NetEndpoint, NetService, NetState};
+use shoal_model::messages::netstate::{EndpointId, NetEndpoint, NetService, NetState};
 use shoal_model::network::{Endpoint, Subnets};
 use shoal_model::spec::{EndpointMode, OnPartition};
 use shoal_model::{ContainerId, NetworkId, ServiceId};

@@ -1,4 +1,4 @@
-//! Questions by TCP: each with its length before it, several on one connection.
+//! DNS over TCP: length-prefixed queries, several per connection.
 
 use super::answer::{Core, Served};
 use super::message::{Reply, Transport};

@@ -1,11 +1,11 @@
-//! Names as tables: a network state in a few lines of text, a question, and the answer.
+//! Table-driven tests: a network state in a few lines of text, a query, and the expected answer.
 
 use super::message::{Outcome, Reply, Transport, reply_to};
 use super::table::DnsTable;
 use super::zone::Zone;
 use crate::probe::Outlook;
 use proptest::prelude::*;
-use shoal_model::netstate::{EndpointId, NetEndpoint, NetNetwork, NetService, NetState};
+use shoal_model::messages::netstate::{EndpointId, NetEndpoint, NetNetwork, NetService, NetState};
 use shoal_model::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use shoal_model::spec::{EndpointMode, OnPartition};
 use shoal_model::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};

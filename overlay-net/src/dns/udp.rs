@@ -1,4 +1,4 @@
-//! Questions by UDP.
+//! DNS over UDP.
 
 use super::answer::{Core, Served};
 use super::message::{self, Reply, Transport, UDP_BYTES_MAX};

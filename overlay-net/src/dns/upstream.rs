@@ -1,7 +1,7 @@
 //! Forwards queries to upstream servers, one after the other until one answers. That one is tried
 //! first next time.
 
-use super::message::{self, Judged, Transport, UDP_BYTES_MAX};
+use super::message::{self, Evaluated, Transport, UDP_BYTES_MAX};
 use super::options::RESOLVER;
 use super::sockets::Origin;
 use parking_lot::Mutex;
@@ -60,7 +60,7 @@ impl Upstreams {
         for turn in 0..count {
             let place = (first + turn) % count;
             match self.ask_one(self.servers[place], question, transport).await {
-                Ok((Judged::Good { .. }, answer)) => {
+                Ok((Evaluated::Good { .. }, answer)) => {
                     if turn > 0 {
                         self.first.store(place, Ordering::Relaxed);
                     }
@@ -80,7 +80,7 @@ impl Upstreams {
         server: SocketAddr,
         question: &[u8],
         transport: Transport,
-    ) -> io::Result<(Judged, Vec<u8>)> {
+    ) -> io::Result<(Evaluated, Vec<u8>)> {
         // Use our own id, so an attacker who can guess the client's can't forge the server's
         // response.
         let mut own = question.to_vec();
@@ -91,12 +91,16 @@ impl Upstreams {
                 Transport::Tcp => self.ask_tcp(server, &own).await,
             }
         };
-        let (judged, mut answer) = timeout(SERVER_TIMEOUT, asked).await??;
+        let (evaluated, mut answer) = timeout(SERVER_TIMEOUT, asked).await??;
         message::set_id(&mut answer, message::id_of(question));
-        Ok((judged, answer))
+        Ok((evaluated, answer))
     }
 
-    async fn ask_udp(&self, server: SocketAddr, question: &[u8]) -> io::Result<(Judged, Vec<u8>)> {
+    async fn ask_udp(
+        &self,
+        server: SocketAddr,
+        question: &[u8],
+    ) -> io::Result<(Evaluated, Vec<u8>)> {
         let socket = self.origin.udp(server).await?;
         socket.send(question).await?;
         let resend_at = tokio::time::Instant::now() + RESEND_AFTER;
@@ -115,17 +119,21 @@ impl Upstreams {
                     }
                 }
             };
-            match message::judge(question, &buffer[..length]) {
-                Judged::Foreign => {}
-                judged => {
+            match message::evaluate(question, &buffer[..length]) {
+                Evaluated::Foreign => {}
+                evaluated => {
                     buffer.truncate(length);
-                    return Ok((judged, buffer));
+                    return Ok((evaluated, buffer));
                 }
             }
         }
     }
 
-    async fn ask_tcp(&self, server: SocketAddr, question: &[u8]) -> io::Result<(Judged, Vec<u8>)> {
+    async fn ask_tcp(
+        &self,
+        server: SocketAddr,
+        question: &[u8],
+    ) -> io::Result<(Evaluated, Vec<u8>)> {
         let mut stream = self.origin.tcp(server).await?;
         let length = u16::try_from(question.len()).map_err(io::Error::other)?;
         let mut framed = length.to_be_bytes().to_vec();
@@ -134,9 +142,9 @@ impl Upstreams {
         let length = stream.read_u16().await?;
         let mut answer = vec![0; usize::from(length)];
         stream.read_exact(&mut answer).await?;
-        match message::judge(question, &answer) {
-            Judged::Foreign => Err(io::Error::other("the response does not match the query")),
-            judged => Ok((judged, answer)),
+        match message::evaluate(question, &answer) {
+            Evaluated::Foreign => Err(io::Error::other("the response does not match the query")),
+            evaluated => Ok((evaluated, answer)),
         }
     }
 }

@@ -76,7 +76,7 @@ impl Record {
     }
 }
 
-/// The numbers of questions, answers, authority and additional records that a header announces.
+/// The numbers of questions, answers, `authority` and additional records that a header announces.
 pub(super) fn counts(packet: &[u8]) -> Option<[u16; 4]> {
     let mut rest = packet.get(4..)?;
     Some([number(&mut rest)?, number(&mut rest)?, number(&mut rest)?, number(&mut rest)?])

@@ -342,7 +342,7 @@ fn names_owner(names: &DnsNames, name: &str) -> bool {
 }
 
 fn is_task(member: &DnsMember, id: &str) -> bool {
-    use shoal_model::netstate::EndpointId;
+    use shoal_model::messages::netstate::EndpointId;
     matches!(member.id, EndpointId::Task(task) if task.to_string() == id)
 }
 

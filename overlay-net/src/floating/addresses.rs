@@ -1,4 +1,4 @@
-//! Floating addresses in the kernel, and the links that they belong on.
+//! Floating IPs in the kernel, and the links that they belong on.
 //!
 //! An address is marked as ours by its metric. It has no route of its own, so the metric means
 //! nothing else.
@@ -12,7 +12,7 @@ use ipnet::IpNet;
 use rtnetlink::Handle;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags};
-use shoal_model::floating::{AddressBinding, Mac};
+use shoal_model::ingress::floating_ip::{AddressBinding, Mac};
 use std::net::IpAddr;
 
 /// The index of `lo` in every network namespace.
@@ -50,7 +50,7 @@ impl Addresses {
         Ok(Self { netlink, tag: tag.clone(), all })
     }
 
-    /// This daemon's floating addresses, each with the index of its link.
+    /// This daemon's floating IPs, each with the index of its link.
     pub(super) fn floating(&self) -> Vec<(IpAddr, u32)> {
         let ours = self.all.iter().filter(|message| self.is_ours(message));
         ours.filter_map(|message| Some((network_of(message)?.addr(), message.header.index)))
@@ -72,7 +72,7 @@ impl Addresses {
         let index = match place {
             AddressBinding::Loopback => return self.link(LOOPBACK_INDEX).await,
             AddressBinding::Link { interface: Some(name) } => index_of(&self.netlink, name).await?,
-            // A floating address that is already on a link matches its own entry, so it stays there
+            // A floating IP that is already on a link matches its own entry, so it stays there
             // while DHCP replaces the link's own address.
             AddressBinding::Link { interface: None } => {
                 let shared = self.all.iter().filter(|entry| entry.header.index != LOOPBACK_INDEX);
@@ -127,12 +127,12 @@ impl Addresses {
             let mut lifetimes = CacheInfo::default();
             lifetimes.ifa_valid = u32::MAX;
             attributes.push(AddressAttribute::CacheInfo(lifetimes));
-            // Duplicate address detection is turned off, because the last holder may still answer,
+            // Duplicate address detection is turned off, because the last owner may still answer,
             // and the kernel would then disable the address.
             let flags = AddressFlags::Nodad | AddressFlags::Noprefixroute;
             attributes.push(AddressAttribute::Flags(flags));
         }
-        request.execute().await.map_err(link_error("add a floating address to", &link.name))?;
+        request.execute().await.map_err(link_error("add a floating IP to", &link.name))?;
         Ok(true)
     }
 
@@ -162,7 +162,7 @@ impl Addresses {
     }
 }
 
-/// Removes the floating addresses of all daemons from the network namespace of `netlink`, as a
+/// Removes the floating IPs of all daemons from the network namespace of `netlink`, as a
 /// reboot does.
 ///
 /// # Errors

@@ -1,12 +1,12 @@
-//! Errors about floating addresses.
+//! Errors about floating IPs.
 
 use crate::{LocalNetError, NftError};
 use std::io;
 
-/// Why an order about floating addresses was not carried out.
+/// Why an order about floating IPs was not carried out.
 #[derive(Debug, thiserror::Error)]
 pub enum FloatingError {
-    #[error("the node has newer orders about floating addresses")]
+    #[error("the node has already received a newer assignment of floating IPs")]
     Outdated,
     #[error("failed to open a netlink socket")]
     Netlink(#[source] io::Error),

@@ -1,16 +1,16 @@
-//! Watches over an address that this machine holds on a link.
+//! Announces a floating IP that this machine owns, and detects conflicting claims.
 //!
-//! A holder announces the address only when the leader has just confirmed it. If another machine
-//! announces it and no confirmation follows, the leader has given it away, and this holder lets go.
-//! So of two holders that hear each other only the one that announced last remains, and a holder
+//! An owner announces the address only when the leader has just confirmed it. If another machine
+//! announces it and no confirmation follows, the leader has reassigned it, and this owner releases
+//! it. So if two owners hear each other, only the one that announced last remains, and an owner
 //! that merely has no leader keeps its address.
 
 use super::addresses::Addresses;
 use super::error::FloatingError;
 use super::wire::{Claim, Wire};
 use crate::InstanceTag;
-use shoal_model::error::chain;
-use shoal_model::floating::{Mac, ORDER_PERIOD};
+use shoal_model::ingress::floating_ip::{Mac, ORDER_PERIOD};
+use shoal_model::primitives::error::chain;
 use shoal_spawn::AbortOnDropHandle;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -27,13 +27,13 @@ const REPEAT_FOR: Duration = Duration::from_secs(5);
 const REFRESH_PERIOD: Duration = Duration::from_secs(10);
 /// How long another machine's claim is remembered.
 const RIVAL_MEMORY: Duration = Duration::from_secs(25);
-/// How long a holder waits for a confirmation after another machine's announcement.
+/// How long an owner waits for a confirmation after another machine's announcement.
 const CHALLENGE_WAIT: Duration = ORDER_PERIOD.saturating_mul(2);
 
-/// Watches over one floating address on its link. Dropping it ends the watch, and leaves the
+/// Watches over one floating IP on its link. Dropping it ends the watch, and leaves the
 /// address where it is.
 pub(super) struct Guard {
-    /// Each value is a confirmation, and says whether an earlier holder may still have the address.
+    /// Each value is a confirmation, and says whether an earlier owner may still have the address.
     confirmations: watch::Sender<bool>,
     rival: watch::Receiver<Option<Mac>>,
     _task: AbortOnDropHandle<()>,
@@ -45,9 +45,9 @@ impl Guard {
         let (rivals, rival) = watch::channel(None);
         let task = shoal_spawn::spawn(async move {
             until_replaced(&wire, confirmed, &rivals).await;
-            tracing::warn!(%address, "another machine has announced a floating address; letting it go");
+            tracing::warn!(%address, "another machine has announced a floating IP; releasing it");
             if let Err(err) = let_go(&tag, address).await {
-                tracing::error!(%address, err = %chain(&err), "failed to remove a floating address");
+                tracing::error!(%address, err = %chain(&err), "failed to remove a floating IP");
             }
         });
         Self { confirmations, rival, _task: AbortOnDropHandle::new(task) }
@@ -62,7 +62,7 @@ impl Guard {
         self.confirmations.send_replace(is_contested);
     }
 
-    /// The machine that claims the address too, although the leader knows of no earlier holder.
+    /// The machine that claims the address too, although the leader knows of no earlier owner.
     pub(super) fn rival(&self) -> Option<Mac> {
         *self.rival.borrow()
     }
@@ -86,7 +86,7 @@ async fn until_replaced(
             Ok(()) = confirmed.changed() => {
                 let packets = tenure.confirm(*confirmed.borrow_and_update(), Instant::now());
                 if let Err(err) = send(wire, packets) {
-                    tracing::debug!(err = %chain(&err), "failed to announce a floating address");
+                    tracing::debug!(err = %chain(&err), "failed to announce a floating IP");
                 }
             }
             () = sleep_until(give_up_at.unwrap_or_else(Instant::now)), if give_up_at.is_some() => return,

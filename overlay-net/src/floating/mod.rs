@@ -1,4 +1,4 @@
-//! The floating addresses that this machine holds. The leader decides where each belongs, and
+//! The floating IPs that this machine holds. The leader decides where each belongs, and
 //! repeats its orders every second.
 //!
 //! * `addresses` adds them to links, and finds and removes them.
@@ -22,11 +22,11 @@ use crate::InstanceTag;
 use addresses::{Addresses, Link};
 use guard::Guard;
 use shoal_model::Version;
-use shoal_model::error::chain;
-use shoal_model::floating::{
+use shoal_model::ingress::floating_ip::{
     AddressBinding, AddressOrder, FloatingOrders, FloatingReport, Obstacle, Role,
 };
-use shoal_model::quote::Quote;
+use shoal_model::primitives::error::chain;
+use shoal_model::primitives::quote::Quote;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ use wire::Wire;
 /// message. Later it comes from a cluster that was restored.
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
-/// Carries out the leader's orders about floating addresses. It does nothing until it gets one.
+/// Carries out the leader's orders about floating IPs. It does nothing until it gets one.
 #[derive(Clone)]
 pub struct FloatingHandle {
     tag: InstanceTag,
@@ -61,7 +61,7 @@ impl FloatingHandle {
         Self { tag, holdings: Arc::default(), changes: watch::Sender::new(()) }
     }
 
-    /// Signals whenever the machine has gained or lost a floating address.
+    /// Signals whenever the machine has gained or lost a floating IP.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
@@ -118,7 +118,7 @@ impl FloatingHandle {
                 continue;
             }
             kernel.remove(address).await?;
-            tracing::info!(%address, "released a floating address");
+            tracing::info!(%address, "released a floating IP");
             self.changes.send_replace(());
         }
         let mut report = FloatingReport::new();
@@ -161,7 +161,7 @@ impl FloatingHandle {
             return Ok(None);
         }
         if kernel.add(address, &link).await? {
-            tracing::info!(%address, link = %link.name, "took a floating address");
+            tracing::info!(%address, link = %link.name, "took a floating IP");
             holdings.guards.remove(&address);
             self.changes.send_replace(());
         }

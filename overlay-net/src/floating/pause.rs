@@ -1,8 +1,7 @@
-//! Holds new TCP connections to an address back while it is handed over, so that the open ones can
-//! end.
+//! Delays new TCP connections to a floating IP during a handover, so that the open ones can finish.
 //!
-//! A connection can't follow its address to another machine. So the old holder drops the first
-//! packet of new ones. Clients repeat that packet after a second, and then reach the new holder.
+//! A connection can't follow its address to another machine. So the old owner drops the first
+//! packet of new ones. Clients repeat that packet after a second, and then reach the new owner.
 
 use super::error::FloatingError;
 use crate::InstanceTag;
@@ -11,14 +10,14 @@ use crate::nft::{
     Batch, ChainHook, ChainKind, Expr, FAMILY_INET, Family, Model, PacketVerdict, REG0, Range,
     Rule, SetDefinition, Side, commit, table_exists,
 };
-use shoal_model::floating::HAND_OVER_WAIT_MAX;
+use shoal_model::ingress::floating_ip::HAND_OVER_WAIT_MAX;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The kernel ends a pause by itself after this long, in case the daemon or the leader dies during
-/// it.
+/// The kernel ends a pause automatically after this long, in case the daemon or the leader dies
+/// during it.
 const PAUSE_MAX_MS: u64 = 5_000;
 /// The time between two looks at the open connections. Those of published ports can't be seen, and
 /// get one such period.
@@ -67,7 +66,7 @@ pub(super) async fn until_idle(addresses: &BTreeSet<IpAddr>) {
         }
     };
     if timeout(HAND_OVER_WAIT_MAX, idle).await.is_err() {
-        tracing::info!("connections are still open at a floating address that is handed over");
+        tracing::info!("connections are still open at a floating IP that is being moved");
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::addresses::Link;
 use super::error::FloatingError;
-use shoal_model::floating::Mac;
+use shoal_model::ingress::floating_ip::Mac;
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use std::io::{self, Read as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV6};

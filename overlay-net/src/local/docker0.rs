@@ -1,4 +1,5 @@
-//! The bridge `docker0`, which passes from one daemon to the next. Only one has it at a time.
+//! The bridge `docker0`, which passes from one daemon to the next. Only one daemon owns it at a
+//! time.
 
 use super::LocalNet;
 use super::error::LocalNetError;

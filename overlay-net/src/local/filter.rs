@@ -9,7 +9,7 @@ use super::{metadata, ruleset, sources};
 use crate::nft::{self, Batch, FAMILY_BRIDGE, Family, Model, NftError, Session, listing};
 use crate::plan::StaleFlows;
 use crate::{InstanceTag, Transport, conntrack};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::collections::BTreeMap;
 
 /// Models by the number of their family.

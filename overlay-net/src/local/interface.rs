@@ -136,7 +136,7 @@ impl LocalNet {
         let add = || self.netlink.link().add(link_message(spec, parent, namespace)).execute();
         let mut added = add().await;
         if added.as_ref().is_err_and(|err| errno(err) == libc::EEXIST) {
-            // The link of the address's previous holder is deleted. That container has exited, but
+            // The link of the address's previous owner is deleted. That container has exited, but
             // its namespace still exists and would answer for the address.
             links::delete_named(&self.netlink, &spec.host_link).await?;
             added = add().await;

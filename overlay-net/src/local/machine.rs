@@ -12,12 +12,13 @@ use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, Address
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteType,
 };
-use shoal_model::node::{MACHINE_ADDRESSES_MAX, MACHINE_NETWORKS_MAX};
+use shoal_model::cluster::node::{MACHINE_ADDRESSES_MAX, MACHINE_NETWORKS_MAX};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 impl LocalNet {
-    /// Whether IPv6 is the machine's only way out. It may still have a private network with IPv4.
+    /// Whether the machine has outbound access only over IPv6. It may still have a private network
+    /// with IPv4.
     ///
     /// # Errors
     /// The kernel does not answer.

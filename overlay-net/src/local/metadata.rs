@@ -1,6 +1,6 @@
-//! The rules that keep tasks from the metadata service of a cloud. Pure.
+//! The rules that block tasks from reaching a cloud's metadata service. Pure.
 //!
-//! They are in the host's tables, because a container with `NET_RAW` can send around any rule in
+//! They are in the host's tables, because a container with `NET_RAW` can bypass any rule in
 //! its own namespace.
 
 use super::plan::ContainerRules;

@@ -155,7 +155,7 @@ pub async fn tcp_socket_in(path: PathBuf, ipv6: bool) -> io::Result<TcpSocket> {
 /// it.
 pub(crate) fn connect() -> io::Result<Handle> {
     let (connection, handle, _) = rtnetlink::new_connection()?;
-    // Ends by itself when the last handle is dropped.
+    // Exits when the last handle is dropped.
     shoal_spawn::spawn(connection);
     Ok(handle)
 }

@@ -1,4 +1,4 @@
-//! Keeping a host port from others while NAT serves it.
+//! Reserves a host port while NAT serves it, so that no other process can bind it.
 //!
 //! NAT takes packets before any socket sees them, so two owners of one port would go unnoticed. A
 //! bound socket that never listens makes the kernel refuse any other bind with EADDRINUSE.
@@ -44,7 +44,7 @@ impl HostPorts {
     /// port already held for the same container port counts as free.
     ///
     /// # Errors
-    /// [`LocalNetError::PortTaken`] names the holder.
+    /// [`LocalNetError::PortTaken`] says what is using the port.
     pub fn take(
         &mut self,
         request: &PortRequest<'_>,
@@ -146,7 +146,7 @@ fn held(request: &PortRequest<'_>, address: IpAddr, socket: Option<OwnedFd>) -> 
 /// Binds without listening: a packet that slips past NAT gets a reset, not a backlog.
 fn hold(transport: Transport, at: SocketAddr) -> io::Result<(u16, Option<OwnedFd>)> {
     let socket = match bind_socket(transport, at, true, false) {
-        // Connections of the port's former holder may still be in TIME_WAIT, and must not keep us
+        // Connections of the port's former owner may still be in TIME_WAIT, and must not keep us
         // from binding it.
         Err(err) if err.kind() == io::ErrorKind::AddrInUse && transport == Transport::Tcp => {
             bind_shared(transport, at, true)?

@@ -1,5 +1,5 @@
-//! Several daemons in one network namespace: they choose subnets in turn, and clear away after
-//! those that are gone.
+//! Several daemons in one network namespace: they choose subnets in turn, and clean up after dead
+//! daemons.
 //!
 //! They share no file. A bridge's alias names its daemon and that daemon's data root.
 
@@ -76,7 +76,7 @@ impl Turn {
                 Err(_) => break,
             }
         }
-        tracing::warn!("going on without the lock that daemons share");
+        tracing::warn!("continuing without the lock that the daemons on this machine share");
         Self { _lock: None }
     }
 }

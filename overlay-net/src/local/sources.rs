@@ -1,5 +1,5 @@
-//! The table that sees frames on local bridges. It drops forged ones, and keeps containers apart
-//! where that is asked.
+//! The nftables table that filters frames on local bridges. It drops spoofed frames, and isolates
+//! containers from each other where configured.
 //!
 //! The host's end of each link carries the container's IPv4 address as its link group. The rules
 //! compare frames with that group, so they don't change when ordinary containers come and go. A

@@ -1,9 +1,9 @@
 //! The encrypted mesh between nodes: one WireGuard device per node.
 //!
-//! [`Mesh`] makes the node's keys and its device, in the kernel where that has WireGuard, else in
-//! `shoal netd`. It receives the whole mesh for each version of the network state, and sends the
-//! device the differences. Addresses and routes on the device are not its business, and it invents
-//! no peer.
+//! [`Mesh`] makes the node's keys and its device, in the kernel if that supports WireGuard, and
+//! otherwise in `shoal netd`. It receives the whole mesh for each version of the network state, and
+//! sends the device the differences. It does not manage the device's addresses and routes, and adds
+//! only the peers that it is given.
 
 mod backend;
 mod choice;

@@ -7,7 +7,7 @@ use super::paths::{Paths, difference};
 use super::types::{MeshOptions, MeshPeerStatus, MeshPlan, device_name};
 use crate::netd::{DevicePeer, DeviceSpec, DeviceStatus, PeerUpdate};
 use shoal_model::network::WireGuardDescription;
-use shoal_model::time::{ClockWatch, Jump};
+use shoal_model::primitives::time::{ClockWatch, Jump};
 use shoal_model::{NodeId, Version};
 use shoal_spawn::{beat, blocking};
 use std::collections::BTreeMap;
@@ -177,7 +177,7 @@ impl Worker {
     async fn confirm(&mut self, version: Version) {
         self.confirmed = self.confirmed.max(version);
         if let Err(err) = self.switch_if_known().await {
-            let err = shoal_model::error::chain(&err);
+            let err = shoal_model::primitives::error::chain(&err);
             tracing::error!(err, "the node's WireGuard key could not be changed");
         }
     }
@@ -257,7 +257,7 @@ impl Worker {
             return;
         }
         if let Err(err) = self.restore().await {
-            let err = shoal_model::error::chain(&err);
+            let err = shoal_model::primitives::error::chain(&err);
             tracing::error!(err, "the WireGuard device could not be restored");
         }
     }
@@ -276,7 +276,7 @@ impl Worker {
             return;
         }
         if let Err(err) = self.follow_clock().await {
-            let err = shoal_model::error::chain(&err);
+            let err = shoal_model::primitives::error::chain(&err);
             tracing::error!(err, "the node's WireGuard key could not be changed");
         }
         if self.configured.as_ref().is_some_and(BTreeMap::is_empty) {
@@ -290,7 +290,7 @@ impl Worker {
             Err(err) => Err(err),
         };
         if let Err(err) = looked {
-            let err = shoal_model::error::chain(&err);
+            let err = shoal_model::primitives::error::chain(&err);
             tracing::warn!(err, "WireGuard device maintenance failed");
         }
     }

@@ -1,4 +1,4 @@
-//! The daemon's side: starts `shoal netd`, keeps it running, and asks it.
+//! The daemon's side: starts `shoal netd`, keeps it running, and sends it requests.
 
 use super::protocol::{
     self, Frame, FrameError, Hello, NetdReply, NetdRequest, PROTOCOL_VERSION, Refusal, Welcome,
@@ -27,7 +27,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause before netd is started again after it did not start, at first and at most.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
-/// How long a start waits for a netd that is on its way out.
+/// How long startup waits for a previous netd that is exiting.
 const EXIT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Settings for starting a netd.
@@ -191,7 +191,7 @@ impl Supervisor {
                 match connect_or_spawn(&self.options).await {
                     Ok(connection) => break connection,
                     Err(err) => {
-                        let err = shoal_model::error::chain(&err);
+                        let err = shoal_model::primitives::error::chain(&err);
                         tracing::error!(err, "failed to restart netd");
                     }
                 }
@@ -252,7 +252,7 @@ async fn read(mut from: OwnedReadHalf, replies: mpsc::Sender<Frame<NetdReply>>) 
             }
             Ok(None) => return,
             Err(err) => {
-                let err = shoal_model::error::chain(&err);
+                let err = shoal_model::primitives::error::chain(&err);
                 tracing::warn!(err, "dropping the connection to netd");
                 return;
             }

@@ -4,7 +4,7 @@ use crate::dns::{DnsContainer, DnsCounters, DnsTable, DnsUpdate};
 use crate::netd::{Netd, NetdError, NetdReply, NetdRequest};
 use crate::probe::Outlook;
 use parking_lot::{Mutex, MutexGuard};
-use shoal_model::netstate::NetState;
+use shoal_model::messages::netstate::NetState;
 use shoal_model::{ContainerId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

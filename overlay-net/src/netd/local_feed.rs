@@ -5,7 +5,7 @@ use super::client::{Netd, NetdError, NetdOptions};
 use super::protocol::{LocalNeeds, NetdRequest};
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::ContainerId;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{RwLock, watch};
@@ -67,7 +67,7 @@ impl LocalFeed {
         }
     }
 
-    /// Closes the connection. netd exits by itself if nothing needs it.
+    /// Closes the connection. netd exits automatically if nothing needs it.
     pub async fn close(&self) {
         *self.netd.write().await = None;
         if self.wanted().is_empty()

@@ -2,8 +2,8 @@
 //!
 //! It holds the userspace WireGuard device, the resolvers of containers, and the responder to other
 //! nodes' probes. The daemon starts it, configures it over `netd.sock` below its run root, and may
-//! end or crash at any time: netd keeps running with its last configuration. It decides nothing by
-//! itself, and keeps nothing on disk.
+//! end or crash at any time: netd keeps running with its last configuration. It makes no decisions
+//! of its own, and keeps nothing on disk.
 
 mod client;
 mod device;
@@ -21,7 +21,7 @@ pub use protocol::{
     DeviceInfo, DevicePeer, DevicePeerStatus, DeviceSpec, DeviceStatus, FrameError, LocalNeeds,
     NetdReply, NetdRequest, PROTOCOL_VERSION, PeerUpdate, ProxySpec, Refusal,
 };
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 
 /// Name of the control socket below the run root.
 pub const SOCKET: &str = "netd.sock";

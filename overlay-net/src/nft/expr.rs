@@ -262,7 +262,7 @@ impl Expr {
         expr
     }
 
-    /// Looks a key up in a map of verdicts and applies the result.
+    /// Looks a key up in a `verdict` map and applies the result.
     pub(crate) fn verdict_of(set: &str, key_register: u32) -> Self {
         const REG_VERDICT: u32 = 0;
         Self::lookup(set, key_register, Some(REG_VERDICT))

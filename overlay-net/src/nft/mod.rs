@@ -1,7 +1,8 @@
 //! nftables over netlink: just the messages and expressions that our rule sets are made of.
 //!
 //! Format: include/uapi/linux/netfilter/nf_tables.h. A [`Batch`] is one transaction: the kernel
-//! applies all of it or nothing. The `nft` program is never run; tests use it as a witness.
+//! applies all of it or nothing. The `nft` program is never run; tests use it to verify the
+//! results.
 
 mod attrs;
 mod batch;

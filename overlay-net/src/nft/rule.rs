@@ -1,4 +1,4 @@
-//! Rules: rows of expressions.
+//! Rules: sequences of expressions.
 
 use super::attrs::Attrs;
 use super::expr::{AnonymousSet, Expr, Meta, PacketVerdict};

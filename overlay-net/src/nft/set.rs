@@ -7,7 +7,7 @@ const NFT_SET_MAP: u32 = 0x8;
 const NFT_SET_TIMEOUT: u32 = 0x10;
 const NFT_SET_EVAL: u32 = 0x20;
 
-/// The type of values that are verdicts, `NFT_DATA_VERDICT`.
+/// The type of the values in a `verdict` map, `NFT_DATA_VERDICT`.
 const TYPE_VERDICT: u32 = 0xffff_ff00;
 
 /// The properties of a set.
@@ -81,7 +81,7 @@ pub(crate) enum SetValue {
 pub(crate) enum Value {
     Data(Vec<u8>),
     Goto(String),
-    /// Jumps to the chain. Unlike with `Goto`, a packet comes back if that chain gives no verdict,
+    /// Jumps to the chain. Unlike with `Goto`, a packet comes back if that chain makes no decision,
     /// as happens while the chain is being deleted.
     Jump(String),
 }

@@ -24,7 +24,7 @@ pub enum NftError {
     },
 }
 
-/// Room in the socket for answers, in bytes.
+/// The size of the socket's receive buffer, in bytes.
 const RECEIVE_BUFFER_BYTES: libc::c_int = 1 << 20;
 /// The bytes added to a message's size when the send buffer is enlarged, because the kernel wants
 /// the buffer a little larger than the message.
@@ -50,7 +50,7 @@ fn open() -> io::Result<Socket> {
 
 /// Enlarges the socket's send buffer for a message of `bytes`. A netlink message must fit as a
 /// whole, and the usual limit is too small for a large table.
-fn make_room(socket: &Socket, bytes: usize) -> io::Result<()> {
+fn make_space(socket: &Socket, bytes: usize) -> io::Result<()> {
     let size = libc::c_int::try_from(bytes + SEND_BUFFER_SPARE_BYTES).unwrap_or(libc::c_int::MAX);
     // SAFETY: the option's value is one `c_int`, which `size` is, and the descriptor is open.
     let result = unsafe {
@@ -65,7 +65,7 @@ fn make_room(socket: &Socket, bytes: usize) -> io::Result<()> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Bytes up to which the send buffer is large enough by itself.
+/// The number of bytes that fit in the send buffer without enlarging it.
 const SMALL_BYTES: usize = 32 << 10;
 
 /// Applies `batch` in the network namespace of the calling thread: all of it or nothing.
@@ -97,7 +97,7 @@ impl Session {
 fn transact(socket: &Socket, table: &str, batch: Batch) -> Result<(), NftError> {
     let (bytes, steps) = batch.finish();
     if bytes.len() > SMALL_BYTES {
-        make_room(socket, bytes.len()).map_err(NftError::Socket)?;
+        make_space(socket, bytes.len()).map_err(NftError::Socket)?;
     }
     socket.send(&bytes, 0).map_err(NftError::Socket)?;
     let mut refused = None;

@@ -1,4 +1,4 @@
-//! Tables on the real kernel, with the `nft` program as a witness; needs root.
+//! Tables on the real kernel, verified with the `nft` program. These tests need root.
 
 use super::*;
 use crate::nft::{

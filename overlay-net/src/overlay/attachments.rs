@@ -1,11 +1,11 @@
-//! What a container's request for networks means, and what it is told about the result. Pure.
+//! Interprets a container's request to join networks, and builds the response. Pure.
 
 use super::types::{ATTACH_WAIT, OverlayAttach, OverlayAttached, OverlayError, OverlayInterface};
 use crate::apply::InterfaceSpec;
 use crate::dns::{self, DnsContainer};
 use ipnet::IpNet;
 use shoal_model::NodeId;
-use shoal_model::netstate::NetState;
+use shoal_model::messages::netstate::NetState;
 use shoal_model::network::Endpoint;
 use std::net::IpAddr;
 

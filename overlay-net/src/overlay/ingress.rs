@@ -2,9 +2,11 @@
 //! knowledge.
 
 use crate::probe::Outlook;
-use shoal_model::ingress::{Backend, Backends, IngressState, ProxyRoute, Silence};
-use shoal_model::netstate::{EndpointId, NetChange, NetEndpoint, NetKey, NetRouted, NetState};
+use shoal_model::messages::netstate::{
+    EndpointId, NetChange, NetEndpoint, NetKey, NetRouted, NetState,
+};
 use shoal_model::route::ProxySettings;
+use shoal_model::route::proxy::{Backend, Backends, IngressState, ProxyRoute, Silence};
 use shoal_model::spec::OnPartition;
 use shoal_model::{NodeId, ServiceId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -97,7 +99,7 @@ fn silent_nodes(net: &NetState, outlook: Outlook<'_>) -> BTreeMap<NodeId, Silenc
     silent
 }
 
-/// The tasks that a virtual address would lead to, and the canaries whose nodes answer.
+/// The tasks that a virtual IP would lead to, and the canaries whose nodes answer.
 fn backends(
     routed: &NetRouted,
     on_partition: OnPartition,
@@ -129,7 +131,7 @@ fn backends(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::netstate::{NetRecord, NetRoutes};
+    use shoal_model::messages::netstate::{NetRecord, NetRoutes};
     use shoal_model::network::Endpoint;
     use shoal_model::route::{ForwardAuth, RouteOptions};
     use shoal_model::{NetworkId, TaskId};

@@ -15,8 +15,8 @@ use crate::ports::PortClaims;
 use rtnetlink::Handle;
 use rtnetlink::packet_route::link::InfoKind;
 use shoal_model::NodeId;
-use shoal_model::error::chain;
-use shoal_model::netstate::NetState;
+use shoal_model::messages::netstate::NetState;
+use shoal_model::primitives::error::chain;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 

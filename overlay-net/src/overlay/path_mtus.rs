@@ -7,7 +7,7 @@ use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::IpMtu;
 use nix::{getsockopt_impl, sockopt_impl};
 use shoal_model::NodeId;
-use shoal_model::netstate::NetNode;
+use shoal_model::messages::netstate::NetNode;
 use shoal_model::network::MTU_MIN;
 use std::collections::BTreeMap;
 use std::io;

@@ -53,7 +53,7 @@ pub struct OverlayAttach {
     /// The path of the container's network namespace.
     pub netns: PathBuf,
     /// The container's addresses, one endpoint per network. The first network that is not internal
-    /// is its way out.
+    /// provides its default route.
     pub endpoints: Vec<Endpoint>,
     /// The numbers of the container's interfaces (0 is `eth0`), in the order of its endpoints. They
     /// don't change when networks are added or removed.

@@ -1,9 +1,9 @@
 //! Keeps a node in line with the newest state: mesh, kernel, names, probes.
 //!
 //! One loop applies changes; callers update its inputs and wake it. It is level-triggered: each
-//! round takes the newest state, the suspects of the moment and the lease. If only services and
-//! tasks have changed, it looks only at those. Any other round, and one in every 30 s, does the
-//! whole work. Failures are retried.
+//! round takes the newest state, the currently suspected peers and the lease. If only services and
+//! tasks have changed, it looks only at those. Any other round, and one in every 30 s, reconciles
+//! everything. Failures are retried.
 
 use super::attachments::{attached, interface_name, missing, no_network, resolver};
 use super::members::{self, Occupant};
@@ -22,9 +22,9 @@ use crate::plan::{Attached, AttachedInterface, MESH_PACKETS};
 use crate::ports::{self, HostPort, PortClaims};
 use crate::probe::{DetectorOptions, Narrow, Outlook, PeerProbe, Prober, ProberOptions, Suspects};
 use parking_lot::Mutex;
-use shoal_model::error::chain;
-use shoal_model::netstate::NetState;
+use shoal_model::messages::netstate::NetState;
 use shoal_model::network::Endpoint;
+use shoal_model::primitives::error::chain;
 use shoal_model::{ContainerId, NodeId, Version};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

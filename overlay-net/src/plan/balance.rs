@@ -1,11 +1,11 @@
-//! Virtual addresses and published ports: which connection goes to which task.
+//! Virtual IPs and published ports: which connection goes to which task.
 //!
 //! Whenever a rule, or an element that leads to a chain, is added, the kernel validates every chain
-//! of the table. So virtual addresses share one chain for each family, and a service is only
+//! of the table. So virtual IPs share one chain for each family, and a service is only
 //! elements of plain sets and maps there. A change of it then costs the same among any number of
 //! services.
 //!
-//! A published port has a chain of its own, and so has a virtual address that is sticky or has very
+//! A published port has a chain of its own, and so has a virtual IP that is sticky or has very
 //! many backends. Its rules pick a backend per connection, at random or by the client's address, in
 //! a map that belongs to the rule; so a change of backends replaces one chain and touches nothing
 //! else. Without backends, a connection is refused at once.
@@ -19,7 +19,7 @@ use crate::nft::{
 };
 use crate::ports::HostPort;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use shoal_model::netstate::{NetEndpoint, NetService, NetState};
+use shoal_model::messages::netstate::{NetEndpoint, NetService, NetState};
 use shoal_model::network::Endpoint;
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
 use shoal_model::{NetworkId, ServiceId};
@@ -29,13 +29,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// Clients that a service with sticky connections remembers at most, per chain and family.
 const STICKY_CLIENTS_MAX: u32 = 65_536;
 
-/// The most backends that a virtual address may have in the shared chain. Each possible backend
+/// The most backends that a virtual IP may have in the shared chain. Each possible backend
 /// costs one rule that new connections pass.
 const SHARED_BACKENDS_MAX: u32 = 16;
 
-/// All virtual addresses, for each family.
+/// All virtual IPs, for each family.
 const VIRTUAL: &str = "virtual";
-/// The virtual addresses that have a chain of their own, and that chain, for each family.
+/// The virtual IPs that have a chain of their own, and that chain, for each family.
 const OWN_CHAINS: &str = "vip";
 
 const TYPE_INTEGER: (u32, u32) = (4, 4);
@@ -163,7 +163,7 @@ fn add_vips(
     }
 }
 
-/// The map from virtual addresses to their first, second or later backend, without the suffix of
+/// The map from virtual IPs to their first, second or later backend, without the suffix of
 /// its family.
 fn backends_at(place: u32) -> String {
     format!("backend{place}_v")
@@ -183,7 +183,7 @@ pub(super) fn define_sets(sets: &mut Sets) {
     }
 }
 
-/// Adds the chain that all virtual addresses of a family share, and returns the rule that sends
+/// Adds the chain that all virtual IPs of a family share, and returns the rule that sends
 /// packets of containers there.
 ///
 /// The chain goes from the last place to the first, and takes the backend at place `n`, if there is

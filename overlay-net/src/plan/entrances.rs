@@ -1,5 +1,5 @@
-//! The ways from a node into a task: for the proxies of ingress nodes, and for the clients of
-//! published ports.
+//! The rules that admit traffic from another node to a task: from the proxies of ingress nodes, and
+//! from the clients of published ports.
 //!
 //! A packet from a node proves only which node sent it. So the task's own node checks the address,
 //! the protocol and the port, and leaves none of that to the sender.
@@ -12,8 +12,8 @@ use crate::nft::{
     ChainHook, ChainKind, Expr, Family, Meta, Nat, PacketVerdict, REG0, Range, Rule, SetDefinition,
     Side, Value,
 };
-use shoal_model::ingress::PROXY_USER_ID;
-use shoal_model::netstate::{NetEndpoint, NetRouted, NetService, NetState};
+use shoal_model::messages::netstate::{NetEndpoint, NetRouted, NetService, NetState};
+use shoal_model::route::proxy::PROXY_USER_ID;
 use std::net::{IpAddr, SocketAddr};
 
 /// The addresses of this node's tasks, for each family.

@@ -1,9 +1,8 @@
 //! The packet filter: pure, from the state to a whole table.
 //!
-//! Chains are few and static, but for one per network and those of published ports
-//! ([`super::balance`]); containers, nodes, virtual addresses and backends are elements of sets.
-//! Every rule that drops counts in a named counter first: the counter's name is the reason that
-//! users see.
+//! There are a few static chains, one chain per network, and those of published ports
+//! ([`super::balance`]). Containers, nodes, virtual IPs and backends are elements of sets. Every
+//! drop rule first increments a named counter. The counter's name is the reason that users see.
 
 use super::input::{AttachedInterface, PlanInput};
 use super::marks::{INCOMING, INCOMING_TO_OUTGOING, KIND_MASK, OUTGOING, PUBLISHED_MASK};
@@ -16,7 +15,7 @@ use crate::nft::{
 };
 use crate::probe::PROBE_PORT;
 use ipnet::IpNet;
-use shoal_model::netstate::{GUARDED_PORT_MIN, NetNetwork, NetNode, NetState};
+use shoal_model::messages::netstate::{GUARDED_PORT_MIN, NetNetwork, NetNode, NetState};
 use shoal_model::network::MeshAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

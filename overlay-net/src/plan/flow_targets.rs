@@ -34,7 +34,7 @@ pub struct StaleFlows {
     /// Backends that take no new connections. Their UDP flows move to another backend, and TCP
     /// connections may finish.
     pub resting: BTreeSet<IpAddr>,
-    /// Virtual addresses that were not there before.
+    /// Virtual IPs that were not there before.
     pub new_vips: BTreeSet<IpAddr>,
     /// UDP ports of this host that were not published before. After a restart, these are all
     /// published ones.

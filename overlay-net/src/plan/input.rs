@@ -4,7 +4,7 @@ use super::member_index::MemberIndex;
 use crate::InstanceTag;
 use crate::ports::HostPort;
 use crate::probe::Outlook;
-use shoal_model::netstate::{NetNode, NetState};
+use shoal_model::messages::netstate::{NetNode, NetState};
 use shoal_model::network::Endpoint;
 use shoal_model::{ContainerId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};

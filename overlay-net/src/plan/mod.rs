@@ -37,7 +37,7 @@ mod tests;
 
 use crate::nft;
 use shoal_model::NodeId;
-use shoal_model::netstate::NetState;
+use shoal_model::messages::netstate::NetState;
 use shoal_model::network::MeshAddress;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,7 +3,7 @@
 use super::input::PlanInput;
 use ipnet::IpNet;
 use shoal_model::NodeId;
-use shoal_model::netstate::NetNode;
+use shoal_model::messages::netstate::NetNode;
 use shoal_model::network::MeshAddress;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

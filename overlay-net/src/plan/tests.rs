@@ -5,10 +5,10 @@ use crate::InstanceTag;
 use crate::nft::Value;
 use crate::probe::Outlook;
 use proptest::prelude::*;
-use shoal_model::netstate::{
+use shoal_model::messages::netstate::{
     EndpointId, NetEndpoint, NetLease, NetNetwork, NetNode, NetRecord, NetService,
 };
-use shoal_model::netstate::{NetChange, NetDaemon, NetKey, NetRouted, NetUpdate};
+use shoal_model::messages::netstate::{NetChange, NetDaemon, NetKey, NetRouted, NetUpdate};
 use shoal_model::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use shoal_model::spec::{EndpointMode, OnPartition, PortConfig, Protocol, PublishMode};
 use shoal_model::{ContainerId, NetworkId, ServiceId, TaskId};

@@ -128,7 +128,7 @@ fn held(
 
 /// A bound socket that does not listen: a connection that slips past NAT gets a reset, not a
 /// backlog. It may share its port with another one of ours as long as `SO_REUSEADDR` is set, and
-/// does not mind a former holder's connections in TIME_WAIT.
+/// is not blocked by a former owner's connections in TIME_WAIT.
 fn bound(protocol: Protocol, address: SocketAddr) -> io::Result<OwnedFd> {
     bind_shared(protocol.into(), address, !address.ip().is_unspecified())
 }

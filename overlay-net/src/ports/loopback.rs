@@ -21,7 +21,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// Maximum number of concurrent connections per port; any more wait in the backlog.
 const CONNECTIONS_MAX: usize = 16_384;
-/// Maximum number of concurrent clients per UDP port; the one that was silent longest makes room.
+/// Maximum number of concurrent clients per UDP port; the one that has been idle longest is
+/// evicted.
 const UDP_CLIENTS_MAX: usize = 256;
 /// How long a backend may take to accept.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,11 +1,11 @@
-//! Published ports as the host's own processes meet them.
+//! How published ports interact with the host's own processes.
 //!
 //! NAT takes packets before any socket sees them. So each port that the cluster publishes on this
-//! node is also bound, without listening: a process that wants it finds it in use, and a port that
-//! a process has already is not taken from it by NAT, but reported. `[::1]`, which NAT can't serve,
-//! gets a small proxy to 127.0.0.1.
+//! node is also bound, without listening. A process that tries to bind it finds it in use. If a
+//! process already uses the port, NAT leaves it alone, and the conflict is reported. `[::1]`, which
+//! NAT can't serve, gets a small proxy to 127.0.0.1.
 //!
-//! All of it lives in netd: a port must not be free while the daemon starts again.
+//! All of it lives in netd: a port must not be free while the daemon restarts.
 
 mod claims;
 mod loopback;
@@ -15,7 +15,7 @@ pub(crate) use loopback::Proxy;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use shoal_model::netstate::{NetService, NetState};
+use shoal_model::messages::netstate::{NetService, NetState};
 use shoal_model::spec::{Protocol, PublishMode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -294,7 +294,7 @@ impl Detector {
             }
         }
         if !self.rests {
-            self.judge(now);
+            self.evaluate(now);
         }
         due
     }
@@ -385,7 +385,7 @@ impl Detector {
         }
     }
 
-    fn judge(&mut self, now: Duration) {
+    fn evaluate(&mut self, now: Duration) {
         let options = self.options;
         let lost = self.peers.values().filter(|peer| {
             peer.suspect || peer.silent_for(now) >= peer.allowance(&options, options.doubt_after())

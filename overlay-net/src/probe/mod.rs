@@ -1,10 +1,10 @@
-//! The fast level of failure detection: peers in the mesh that do not answer.
+//! Fast failure detection: finds peers in the mesh that do not answer.
 //!
-//! Suspicion is this node's own. It is never passed to another node; it only takes the suspect's
-//! tasks out of this node's virtual addresses and names until the suspect answers again
+//! Suspicion is local to this node. It is never passed to another node; it only takes the suspect's
+//! tasks out of this node's virtual IPs and names until the suspect answers again
 //! ([`Outlook::rotation`]). Nothing is moved or replaced because of it: that is for the managers,
-//! who judge by leases. [`Detector`] decides (no clock, no socket), [`Prober`] sends and receives,
-//! [`Responder`] answers others and lives in the process that outlives the daemon.
+//! which decide based on leases. [`Detector`] decides (no clock, no socket), [`Prober`] sends and
+//! receives, [`Responder`] answers others and lives in the process that outlives the daemon.
 
 mod detector;
 mod packet;

@@ -1,5 +1,5 @@
-//! A probe on the wire: 32 bytes there, the same bytes with another kind back. Zeros may follow, to
-//! see whether packets of that size arrive.
+//! The wire format of a probe: 32 bytes, which the answer echoes with a different `kind`. Zeros may
+//! follow, to see whether packets of that size arrive.
 //!
 //! ```text
 //! 0  magic "SHPR"   4  version 1   5  kind (1 probe, 2 answer)   6  zero   8  sequence   16  nonce

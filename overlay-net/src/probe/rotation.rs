@@ -1,8 +1,8 @@
-//! Which tasks take new connections of a service, as one node sees it. The one rule for virtual
-//! addresses, ingress and names.
+//! Which tasks take new connections of a service, as one node sees it. Virtual IPs, ingress and DNS
+//! all use this rule.
 
 use shoal_model::NodeId;
-use shoal_model::netstate::NetEndpoint;
+use shoal_model::messages::netstate::NetEndpoint;
 use shoal_model::spec::OnPartition;
 use std::collections::BTreeSet;
 

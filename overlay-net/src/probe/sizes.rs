@@ -14,7 +14,7 @@ const SIZES: [u32; 4] = [1_420, 1_380, 1_340, 1_280];
 pub const SIZE_MAX: u32 = SIZES[0];
 /// The number of consecutive unanswered probes after which the next smaller size is used.
 const TRIES: u32 = 3;
-/// Time between two probes of a size in doubt; also the timeout for an answer.
+/// Time between two probes of an unconfirmed size; also the timeout for an answer.
 const DOUBT_PERIOD: Duration = Duration::from_secs(1);
 /// Time between two probes of a size that got through.
 const CERTAIN_PERIOD: Duration = Duration::from_secs(5);

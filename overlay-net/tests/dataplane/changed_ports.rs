@@ -3,7 +3,7 @@
 use super::fixture::{ask, ask_udp, endpoint, port};
 use super::{Web, spread};
 use shoal_model::TaskId;
-use shoal_model::netstate::{EndpointId, NetEndpoint, TaskTargets};
+use shoal_model::messages::netstate::{EndpointId, NetEndpoint, TaskTargets};
 use shoal_model::spec::{PortConfig, Protocol};
 use std::net::IpAddr;
 

@@ -9,7 +9,7 @@ use nix::sys::socket::{
     AddressFamily, SockFlag, SockType, SockaddrStorage, bind, connect, setsockopt, socket, sockopt,
 };
 use nix::sys::time::TimeVal;
-use shoal_model::netstate::NetRecord;
+use shoal_model::messages::netstate::NetRecord;
 use shoal_model::spec::Protocol;
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Write};

@@ -4,7 +4,7 @@
 use crate::carrier::links_that_carry;
 use ipnet::{IpNet, Ipv4Net};
 use nix::sched::{CloneFlags, setns, unshare};
-use shoal_model::netstate::{
+use shoal_model::messages::netstate::{
     EndpointId, NetEndpoint, NetLease, NetNetwork, NetNode, NetRecord, NetService, NetState,
 };
 use shoal_model::network::{Endpoint, MeshAddress, NetworkAttachment, ServiceVip, Subnets};
@@ -457,7 +457,7 @@ pub(crate) fn lease(number: u8, host: u8) -> NetLease {
     }
 }
 
-/// Service `id` with a virtual address in network `number`, 10.0.NUMBER.(200 + ID).
+/// Service `id` with a virtual IP in network `number`, 10.0.NUMBER.(200 + ID).
 pub(crate) fn service(id: u8, number: u8, ports: Vec<PortConfig>) -> NetService {
     let network_id = NetworkId::from_bits(number.into());
     let last = 200 + id;

@@ -14,7 +14,7 @@ use fixture::{
     Container, Host, Space, WAIT_MAX, Wire, ask, ask_udp, base_state, endpoint, inside, port,
     service, task, two_hosts, view,
 };
-use shoal_model::netstate::{EndpointId, NetEndpoint, NetRecord, NetService, NetState};
+use shoal_model::messages::netstate::{EndpointId, NetEndpoint, NetRecord, NetService, NetState};
 use shoal_model::spec::{OnPartition, Protocol};
 use shoal_model::{NodeId, TaskId};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@
 use crate::fixture::{Space, WAIT_MAX, ask, inside, port, service, view};
 use crate::{Web, put_in_rotation, vip};
 use shoal_model::TaskId;
-use shoal_model::netstate::{EndpointId, NetRecord};
+use shoal_model::messages::netstate::{EndpointId, NetRecord};
 use shoal_model::spec::Protocol;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! The chain that virtual addresses share, and the way to and from a chain of their own.
+//! The chain that virtual IPs share, and the way to and from a chain of their own.
 
 use crate::fixture::{endpoint, inside, service, task, view};
 use crate::{Web, put_in_rotation, vip};
-use shoal_model::netstate::NetRecord;
+use shoal_model::messages::netstate::NetRecord;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
@@ -55,7 +55,7 @@ fn no_connection_is_lost_while_an_address_gets_and_loses_its_own_chain() {
     add_tasks(&mut web, SHARED_MAX + 1);
     let client = web.client(1, 1);
     let host = &web.hosts[0];
-    // These rules count the packets that still have the virtual address after NAT. They drop all of
+    // These rules count the packets that still have the virtual IP after NAT. They drop all of
     // the test's packets, so that each is a new connection.
     host.space.sh(&format!(
         "nft 'table ip witness {{ chain after {{ type filter hook prerouting priority 0; \

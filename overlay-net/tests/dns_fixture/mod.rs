@@ -10,7 +10,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use shoal_model::netstate::{EndpointId, NetEndpoint, NetNetwork, NetService, NetState};
+use shoal_model::messages::netstate::{EndpointId, NetEndpoint, NetNetwork, NetService, NetState};
 use shoal_model::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};
 use shoal_model::spec::{EndpointMode, OnPartition};
 use shoal_model::{ContainerId, NetworkId, NodeId, ServiceId, TaskId};
@@ -100,7 +100,7 @@ impl Fixture {
         DnsContainer { id: id(name), netns: self.path(name), networks: vec![BACKEND], options }
     }
 
-    /// A netd of this scene, as a process of its own.
+    /// A netd of this fixture, as a process of its own.
     pub(crate) async fn netd(&self) -> Netd {
         let own = std::env::current_exe().unwrap();
         let exe = own.ancestors().nth(2).unwrap().join("examples/netd");
@@ -110,7 +110,7 @@ impl Fixture {
         Netd::start(options).await.unwrap()
     }
 
-    /// Kills the netd of this scene as a crash does.
+    /// Kills the netd of this fixture as a crash does.
     pub(crate) fn kill_netd(&self) {
         let run_root = self.dir.path().to_string_lossy().into_owned();
         let processes = std::fs::read_dir("/proc").unwrap().filter_map(|entry| {
@@ -154,7 +154,7 @@ impl Fixture {
         }
     }
 
-    /// Gives `web` another virtual address, by an incremental update of the server's table.
+    /// Gives `web` another virtual IP, by an incremental update of the server's table.
     pub(crate) fn set_vip(&self, vip: Ipv4Addr) {
         let mut last = self.table.lock();
         let now = table(vip);

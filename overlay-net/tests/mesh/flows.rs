@@ -18,7 +18,7 @@ pub(crate) struct Flow {
 
 const BLOCK_BYTES: usize = 16 << 10;
 /// The sender waits for each burst to arrive. The kernel removes a peer only when its encryption
-/// queue runs empty, which an endless stream on the guest's single processor can prevent.
+/// queue runs empty, which an endless stream on the guest's single CPU can prevent.
 const BURST_BLOCKS: u64 = 16;
 
 fn block(number: u64) -> Vec<u8> {

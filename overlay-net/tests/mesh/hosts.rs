@@ -310,7 +310,7 @@ impl Host {
                 netd.stop().await
             });
             if let Err(err) = ended {
-                eprintln!("netd did not end: {}", shoal_model::error::chain(&err));
+                eprintln!("netd did not end: {}", shoal_model::primitives::error::chain(&err));
             }
             runtime.shutdown_timeout(Duration::from_secs(5));
         }

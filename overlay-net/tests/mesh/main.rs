@@ -43,7 +43,7 @@ fn netd(run_root: &str) -> ExitCode {
     match shoal_overlay_net::netd::main(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(err) => {
-            eprintln!("netd: {}", shoal_model::error::chain(&err));
+            eprintln!("netd: {}", shoal_model::primitives::error::chain(&err));
             ExitCode::FAILURE
         }
     }

@@ -2,7 +2,7 @@
 
 use super::Test;
 use super::hosts::{CLUSTER, Fixture, Host, WAIT_MAX, chosen, eventually, ip, ip_says};
-use shoal_model::netstate::{
+use shoal_model::messages::netstate::{
     EndpointId, NetEndpoint, NetLease, NetNetwork, NetNode, NetRecord, NetService, NetState,
 };
 use shoal_model::network::{Endpoint, NetworkAttachment, ServiceVip, Subnets};

@@ -1,4 +1,4 @@
-//! The node is near the services that the task needs, and apart from those that it avoids.
+//! The node satisfies the task's affinity and anti-affinity rules.
 
 use super::rule::{Filter, names};
 use crate::cluster::Cluster;
@@ -94,7 +94,9 @@ impl<'a> AffinityFilter<'a> {
                 "give each node the label `{label}` with `shoal node update --label-add \
                  {label}=VALUE NODE`"
             ),
-            (true, _) => format!("see `shoal svc ps {other}`, and make room beside its tasks"),
+            (true, _) => {
+                format!("see `shoal svc ps {other}`, and free up capacity next to its tasks")
+            }
             (false, None) => "add a node".to_owned(),
             (false, Some(label)) => format!("add a node with another value of the label `{label}`"),
         };

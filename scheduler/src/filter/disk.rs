@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::node::{Candidate, NodeEntry};
 use crate::request::TaskRequest;
 use shoal_model::NodeId;
-use shoal_model::node::DiskShortage;
+use shoal_model::cluster::node::DiskShortage;
 use shoal_model::task::RefusalKind;
 
 /// A node that is short of disk still takes a task whose data it has, or whose predecessor it ran.

@@ -77,7 +77,7 @@ impl<'a> Filters<'a> {
     /// The filters whose answer changes with what runs on the node. The others are answered by the
     /// eligibility bits, the set of nodes that take tasks, and the home of the slot. Any task of a
     /// group may get this node, so a shortage of disk has no exceptions here.
-    pub(crate) fn room(&self, candidate: Candidate<'_>) -> bool {
+    pub(crate) fn capacity(&self, candidate: Candidate<'_>) -> bool {
         candidate.node.disk_shortage().is_none()
             && self.network.admits(candidate)
             && self.plugin.admits(candidate)

@@ -53,7 +53,7 @@ fn words(path: &str, obstacle: PathObstacle, nodes: &str, home: Option<&str>) ->
     match (obstacle, home) {
         (PathObstacle::Missing, _) => (
             format!("the path `{path}` does not exist on {nodes}"),
-            "mount its disk or put its files there; the task then starts by itself".to_owned(),
+            "mount its disk or put its files there; the task then starts automatically".to_owned(),
         ),
         (PathObstacle::Unanswered, _) => (
             format!("it is not known whether the path `{path}` exists on {nodes}"),

@@ -2,7 +2,7 @@
 
 use super::rule::{Filter, count};
 use crate::node::{Candidate, NodeEntry};
-use shoal_model::resources::generic_needs;
+use shoal_model::primitives::resources::generic_needs;
 use shoal_model::task::RefusalKind;
 use shoal_model::{Resources, TaskSpec};
 use std::collections::BTreeMap;

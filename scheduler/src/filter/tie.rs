@@ -1,4 +1,4 @@
-//! The node is the one that the task shares with the others of its group.
+//! Co-location: the node is the one that the task shares with the rest of its group.
 
 use super::rule::Filter;
 use crate::node::{Candidate, NodeEntry};

@@ -69,7 +69,7 @@ impl Filter for VolumeFilter<'_> {
     }
 }
 
-/// What the user can do about a volume on whose holder tasks can't have it. It names a command that
+/// What the user can do if tasks can't use a volume on its primary node. It suggests a command that
 /// is accepted in that state, and loses the least data. `holder` is `None` if it was removed.
 /// `is_ambiguous`: other volumes have that name.
 pub fn way_out(volume: &Volume, holder: Option<&Node>, is_ambiguous: bool) -> String {
@@ -86,8 +86,14 @@ pub fn way_out(volume: &Volume, holder: Option<&Node>, is_ambiguous: bool) -> St
         format!("move the volume to a node that can: `shoal volume move {name} NODE`")
     } else if volume.whole_copies().next().is_some() {
         format!("fail over to a standby copy: `shoal volume failover {name}{flag}`")
-    } else if volume.policy.backup.is_some() {
+    } else if volume.policy.backup.is_some() && volume.status.backups.last_success.is_some() {
         format!("restore its last backup: `shoal volume restore {name}{flag}`")
+    } else if volume.policy.backup.is_some() {
+        format!(
+            "restore a backup if `shoal volume backups {name}` lists one (none is known): `shoal \
+             volume restore {name}{flag}`, or start with an empty volume: `shoal volume reset \
+             {name}{flag}`"
+        )
     } else {
         format!(
             "restore a backup with `shoal volume restore {name} --from URL{flag}`, or start with an empty volume with \

@@ -1,6 +1,6 @@
 //! The bytes that each release wrote, and the check that this version still reads and writes them.
 //!
-//! Each release has a folder beside `src`. `SHOAL_UPDATE_GOLDEN=1` adds the files that the
+//! Each release has a directory beside `src`. `SHOAL_UPDATE_GOLDEN=1` adds the files that the
 //! workspace's version lacks, and never changes one. See docs/explanations/formats.md.
 
 mod layout;
@@ -56,7 +56,7 @@ pub fn check(group: &str, messages: &[Message]) {
     today.extend(maker.layouts.iter().map(|layout| format!("{layout}\n")));
     let name = format!("{group}.txt");
     if let Some(path) = missing(&name) {
-        std::fs::write(path, today).expect("the release's folder is writable");
+        std::fs::write(path, today).expect("the release's directory is writable");
     }
     for path in released(&name) {
         let text = std::fs::read_to_string(&path).expect("samples are text");
@@ -95,8 +95,13 @@ pub fn missing(name: &str) -> Option<PathBuf> {
 
 /// The file `name` of each release that has one.
 pub fn released(name: &str) -> Vec<PathBuf> {
-    let folders = std::fs::read_dir(env!("CARGO_MANIFEST_DIR")).expect("the checkout is readable");
-    folders.flatten().map(|folder| folder.path().join(name)).filter(|path| path.exists()).collect()
+    let directories =
+        std::fs::read_dir(env!("CARGO_MANIFEST_DIR")).expect("the checkout is readable");
+    directories
+        .flatten()
+        .map(|directory| directory.path().join(name))
+        .filter(|path| path.exists())
+        .collect()
 }
 
 #[cfg(test)]

@@ -211,7 +211,8 @@ impl<'de> Deserializer<'de> for &mut Maker {
         visitor: V,
     ) -> Result<V::Value, Error> {
         self.layouts.insert(Layout::new(Kind::Enum, name, variants));
-        // Two enums may have the same name, so the type of the visitor identifies the enum instead.
+        // Two enums may have the same name, so the type of serde's `Visitor` identifies the enum
+        // instead.
         let name = std::any::type_name::<V>();
         let turn = self.turns.entry(name).or_default();
         *turn += 1;

@@ -2,10 +2,13 @@
 
 use crate::{Message, check, message};
 use shoal_model::access::port;
+use shoal_model::ingress::floating_ip;
+use shoal_model::messages::{images, netstate, session, task_access};
+use shoal_model::route::reachability;
+use shoal_model::service::automation;
+use shoal_model::store::command;
 use shoal_model::volume::{feed, restore};
-use shoal_model::{
-    automation, command, control, floating, images, ingress_check, netstate, reach, rpc, session,
-};
+use shoal_model::{control, rpc};
 
 const MESSAGES: &[Message] = &[
     message::<command::Command>("Command"),
@@ -17,10 +20,10 @@ const MESSAGES: &[Message] = &[
     message::<control::CertificateResponse>("CertificateResponse"),
     message::<control::RenewRequest>("RenewRequest"),
     message::<control::LeaveRequest>("LeaveRequest"),
-    message::<shoal_model::clones::AdmitMachine>("AdmitMachine"),
-    message::<shoal_model::clones::Admission>("Admission"),
-    message::<shoal_model::relocation::Relocation>("Relocation"),
-    message::<shoal_model::relocation::Whereabouts>("Whereabouts"),
+    message::<shoal_model::cluster::clones::AdmitMachine>("AdmitMachine"),
+    message::<shoal_model::cluster::clones::Admission>("Admission"),
+    message::<shoal_model::messages::relocation::Relocation>("Relocation"),
+    message::<shoal_model::messages::relocation::Whereabouts>("Whereabouts"),
     message::<control::RaftJoinRequest>("RaftJoinRequest"),
     message::<control::RaftJoinResponse>("RaftJoinResponse"),
     message::<control::RaftRejoinRequest>("RaftRejoinRequest"),
@@ -34,9 +37,9 @@ const MESSAGES: &[Message] = &[
     message::<netstate::NetFeedMessage>("NetFeedMessage"),
     message::<netstate::NetState>("NetState"),
     message::<rpc::RpcError>("RpcError"),
-    message::<reach::ReachRequest>("ReachRequest"),
+    message::<task_access::ReachRequest>("ReachRequest"),
     message::<automation::TaskLoad>("TaskLoad"),
-    message::<shoal_model::readings::MemoryReading>("MemoryReading"),
+    message::<shoal_model::monitoring::readings::MemoryReading>("MemoryReading"),
     message::<images::ImageRequest>("ImageRequest"),
     message::<images::HeldImage>("HeldImage"),
     message::<images::NameClaims>("NameClaims"),
@@ -56,15 +59,15 @@ const MESSAGES: &[Message] = &[
     message::<feed::ListedBackup>("ListedBackup"),
     message::<restore::FileQuery>("FileQuery"),
     message::<restore::FilePart>("FilePart"),
-    message::<ingress_check::IngressCheck>("IngressCheck"),
-    message::<ingress_check::ProxyCheck>("ProxyCheck"),
-    message::<floating::FloatingOrders>("FloatingOrders"),
-    message::<floating::FloatingReport>("FloatingReport"),
+    message::<reachability::IngressCheck>("IngressCheck"),
+    message::<reachability::ProxyCheck>("ProxyCheck"),
+    message::<floating_ip::FloatingOrders>("FloatingOrders"),
+    message::<floating_ip::FloatingReport>("FloatingReport"),
     message::<port::CheckAccessPort>("CheckAccessPort"),
     message::<port::PortCheck>("PortCheck"),
-    message::<shoal_model::project_files::Written>("Written"),
-    message::<shoal_model::alert::Outbox>("Outbox"),
-    message::<shoal_model::stack_images::StackLeftovers>("StackLeftovers"),
+    message::<shoal_model::storage::uploaded_mount::Written>("Written"),
+    message::<shoal_model::monitoring::alert::Outbox>("Outbox"),
+    message::<shoal_model::image::stack_images::StackLeftovers>("StackLeftovers"),
 ];
 
 #[test]

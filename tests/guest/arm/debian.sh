@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Unpacks Debian's packages for ARM, once, below `target`, and prints the folder.
+# Unpacks Debian's packages for ARM, once, below `target`, and prints the directory.
 #
 #   debian.sh root          the guest's programs
 #   debian.sh armhf         a busybox for 32-bit ARM

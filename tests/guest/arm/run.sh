@@ -18,7 +18,7 @@ armhf=$("$here/debian.sh" armhf)
 work=$(mktemp -d /var/tmp/shoal-arm.XXXXXX)
 trap 'rm -rf --one-file-system "$work"' EXIT
 
-# `pack_image BUSYBOX FILE` writes the files of an image as an archive. Its page says which processor serves it.
+# `pack_image BUSYBOX FILE` writes the files of an image as an archive. Its page says which CPU architecture serves it.
 pack_image() {
     local files=$work/image
     mkdir -p "$files"/{bin,tmp,www/cgi-bin}

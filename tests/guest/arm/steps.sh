@@ -1,10 +1,10 @@
 # shellcheck shell=bash
 # What the scripts of the cases for ARM share.
 
-# On an emulated processor, each attempt delays what it waits for.
+# On an emulated CPU, each attempt delays what it waits for.
 # shellcheck disable=SC2034 # `soon` reads it.
 soon_pause=1
-attempt() { "$@" >/dev/null 2>&1; }
+hushed() { "$@" >/dev/null 2>&1; }
 
 failed=()
 

@@ -10,7 +10,7 @@ use std::process::Command;
 /// `build` makes a program that names its target, unless there is a file `broken`.
 const CARGO: &str = include_str!("stand_in_cargo.sh");
 
-/// A home folder with xtask in its target directory, and a `PATH` without Node.js.
+/// A home directory with xtask in its target directory, and a `PATH` without Node.js.
 struct Computer(tempfile::TempDir);
 
 impl Computer {

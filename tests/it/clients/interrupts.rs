@@ -1,4 +1,4 @@
-//! Commands that the user breaks off.
+//! Commands that the user interrupts.
 
 use crate::harness::{
     SOON, TestCluster, eventually, script, shoal_program, with_cluster, with_hosts, within,
@@ -100,13 +100,13 @@ fn client(test: &TestCluster, args: &[&str]) -> Running {
     Running::start(test.cluster().host("manager1").unwrap().client(args))
 }
 
-/// The traces that a playground in `dir` would leave: its folder, and processes and mounts that
+/// The traces that a playground in `dir` would leave: its directory, and processes and mounts that
 /// name it.
 fn traces(dir: &Path) -> Vec<String> {
     let name = dir.to_str().unwrap();
     let mut found = Vec::new();
     if dir.exists() {
-        found.push(format!("folder {name}"));
+        found.push(format!("directory {name}"));
     }
     for process in std::fs::read_dir("/proc").unwrap().flatten() {
         let words = std::fs::read(process.path().join("cmdline")).unwrap_or_default();
@@ -197,7 +197,7 @@ fn root_interrupted_service_create_leaves_the_service() {
         let mut create = client(test, &words);
         create.says("zone").await;
         create.signal(Signal::SIGINT);
-        // As docker: the service goes on by itself.
+        // As with docker, the service keeps running.
         let status = create.ends().await;
         assert_eq!(status.code(), Some(0), "{}", create.transcript());
         assert!(

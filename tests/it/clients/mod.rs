@@ -1,4 +1,4 @@
-//! The command line, the dashboard, and other people's clients.
+//! The command line, the dashboard, and third-party clients.
 
 mod dashboard;
 mod docker;

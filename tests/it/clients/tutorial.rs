@@ -109,7 +109,7 @@ fn matches(line: &str, pattern: &str) -> bool {
 }
 
 /// The reader's terminal: the working directory, exported variables and functions carry over from
-/// one block to the next. It begins in a folder that stands for the reader's clone, and has only
+/// one block to the next. It begins in a directory that stands for the reader's clone, and has only
 /// the examples.
 struct Shell {
     dir: tempfile::TempDir,

@@ -10,7 +10,7 @@ mod ci {
     }
 
     #[test]
-    fn root_one_of_three_managers_moves_by_itself_and_all_nodes_with_one_command() {
+    fn root_one_of_three_managers_moves_automatically_and_all_nodes_with_one_command() {
         with_cluster(3, 1, async |test| tell(test, "cluster/addresses three_managers", &[]).await);
     }
 }

@@ -18,7 +18,7 @@ mod ci {
     }
 
     #[test]
-    fn root_the_only_managers_clone_gives_way_to_its_original_until_it_is_told() {
+    fn root_the_only_managers_clone_yields_to_its_original_until_it_is_told() {
         story(1, 0, "only_manager");
     }
 }

@@ -1,4 +1,4 @@
-//! A manager whose Raft files are damaged gets a new log by itself. The script is
+//! A manager whose Raft files are damaged gets a new log automatically. The script is
 //! `damaged_logs.sh`.
 
 use crate::harness::story::{play, tell};
@@ -24,12 +24,12 @@ mod ci {
     }
 
     #[test]
-    fn root_the_only_manager_names_its_damage_and_the_way_out() {
+    fn root_the_only_manager_names_its_damage_and_a_fix() {
         story(1, "alone");
     }
 
     #[test]
-    fn root_a_founder_that_is_put_back_to_its_time_alone_leads_no_second_cluster() {
+    fn root_a_first_manager_that_is_reverted_to_its_time_alone_leads_no_second_cluster() {
         let line = "cluster/damaged_logs from_before_the_others";
         with_hosts(3, 0, &[], async |test| play(test, line, &[]).await);
     }

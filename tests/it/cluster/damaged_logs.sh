@@ -245,7 +245,7 @@ alone() {
     running | diff running.before - >&2
 }
 
-# The first server is put back to a snapshot from when it was the only manager. It must not lead a second cluster.
+# The first server is reverted to a snapshot from when it was the only manager. It must not lead a second cluster.
 from_before_the_others() {
     local node old
     shoal init

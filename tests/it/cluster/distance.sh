@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # A cluster is formed and used across slow links, and must never take them for a fault. The arguments are the far host or
-# `all`, the round trip in milliseconds, the loss in percent, and the parts to play. The times that it prints are not judged.
+# `all`, the round trip in milliseconds, the loss in percent, and the parts to run. The times that it prints are not checked.
 # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 . "${0%/*}/../harness/story.sh"
 . "${0%/*}/../harness/slow_links.sh"
@@ -13,7 +13,7 @@ far=$1
 beginning=$(this_moment)
 move_away "$1" "$2" "$3"
 
-# Gives the hosts' present processes priority over other tests. A daemon that waits two seconds for a processor loses its
+# Gives the hosts' present processes priority over other tests. A daemon that waits two seconds for a CPU loses its
 # session, which says nothing about distance. With autogroups, the kernel weighs whole sessions, and threads only within them.
 # A cgroup with more shares would not do: on cgroup v1 it can take the real-time priority from Raft.
 favour_hosts() {
@@ -57,7 +57,7 @@ if [ "$4" = no_vote ]; then
     soon_seconds=120 soon refused "there is no vote for \`$far\`" shoal status
     shoal node demote "$far"
     soon is Leader managers
-    # The other way out.
+    # The other fix.
     shoal swarm update --election-tick 30
     host restart manager1
     soon shoal node promote "$far"

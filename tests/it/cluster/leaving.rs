@@ -1,4 +1,4 @@
-//! Nodes that go: for now with their containers, or for good from a damaged state.
+//! Nodes that leave: temporarily, with their containers, or permanently, from a damaged state.
 
 use crate::harness::flow::netd_pid;
 use crate::harness::{TestCluster, eventually, with_cluster, with_hosts};
@@ -11,8 +11,8 @@ fn root_daemon_without_live_restore_reports_the_tasks_that_it_stops() {
     with_hosts(1, 1, &["--live-restore=false"], async |test| {
         test.cluster().join_all().await.unwrap();
         test.wait_ready(2).await;
-        // With this long down limit, the tasks are replaced in time only if the node itself reports
-        // that it has stopped them.
+        // With this long node timeout, the tasks are replaced in time only if the node itself
+        // reports that it has stopped them.
         test.allow_slow_restarts().await;
         for flags in [
             "--name web --replicas 4",

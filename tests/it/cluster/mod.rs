@@ -1,4 +1,4 @@
-//! Members and managers: joining and leaving, lost hosts, and the way back from a lost quorum.
+//! Members and managers: joining and leaving, lost hosts, and recovery from a lost quorum.
 
 mod addresses;
 mod clones;

@@ -1,4 +1,5 @@
-//! An outage of control is no outage of data: managers go away, and healthy tasks don't notice.
+//! A control plane outage does not affect the data plane: managers go away, and healthy tasks don't
+//! notice.
 
 use crate::harness::{TestCluster, eventually, with_cluster};
 
@@ -157,7 +158,7 @@ mod ci {
     }
 
     #[test]
-    fn root_nothing_is_replaced_when_most_nodes_fall_silent_at_once() {
+    fn root_nothing_is_replaced_when_most_nodes_become_unreachable_at_once() {
         with_cluster(1, 3, async |test| {
             test.shoal("manager1", &format!("svc create --name web --replicas 4 {SLEEP}")).await;
             let tasks = async || test.shoal("manager1", "svc ps -q web").await;
@@ -167,7 +168,7 @@ mod ci {
                 test.wait_status(worker, "Unknown").await;
             }
             let (_, _, warnings) = test.try_docker("manager1", &["info"]).await;
-            assert!(warnings.contains("3 of 4 nodes fell silent at once"), "{warnings}");
+            assert!(warnings.contains("3 of 4 nodes became unreachable at once"), "{warnings}");
             test.cluster().switch.set_cable("manager1", true).await.unwrap();
             test.wait_ready(4).await;
             assert_eq!(tasks().await, before);

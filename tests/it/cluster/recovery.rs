@@ -1,7 +1,7 @@
 //! A cluster whose managers are lost: `--force-new-cluster`, backup and restore.
 
 use crate::harness::{TestCluster, eventually, with_cluster};
-use crate::security::authority::{SLEEP, start, stop, unlock};
+use crate::security::ca::{SLEEP, start, stop, unlock};
 
 async fn wait_shown(test: &TestCluster, line: &str, expected: &[&str]) {
     eventually(&format!("`{line}` shows {expected:?}"), async || {

@@ -1,4 +1,4 @@
-//! An external authority, Raft's settings, and cluster networks that are not overlays.
+//! An external CA, Raft's settings, and cluster networks that are not overlays.
 
 use crate::harness::host_script::{play, play_on};
 use crate::harness::{script, with_hosts};
@@ -6,7 +6,7 @@ use crate::harness::{script, with_hosts};
 const START: &str = script!("settings.sh", "start_daemon");
 
 #[test]
-fn root_an_external_authority_signs_for_a_root_whose_key_the_managers_lack() {
+fn root_an_external_ca_signs_for_a_root_whose_key_the_managers_lack() {
     with_hosts(1, 1, &[], async |test| {
         let worker = test.cluster().host("worker1").unwrap().socket();
         let script = script!("settings.sh", "external_authority");

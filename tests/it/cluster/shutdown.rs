@@ -1,4 +1,4 @@
-//! A machine that shuts down in order, and boots again. `systemd/shutdown.sh` covers systemd's
+//! A machine that shuts down cleanly, and boots again. `systemd/shutdown.sh` covers systemd's
 //! part.
 
 use crate::harness::flow::{self, Flow, PORT};

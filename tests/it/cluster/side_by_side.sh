@@ -71,7 +71,7 @@ neighbouring_ports() {
     soon on 1 net check
     on 2 network inspect -v net | grep '"web"'
     # The first member's bulk port has moved, and is closed to containers there too.
-    moved=$(sed -n '/made way/{s/.*port=//p;q}' daemon.log)
+    moved=$(sed -n '/was moved for another daemon/{s/.*port=//p;q}' daemon.log)
     soon eval "nft list ruleset | grep -A5 'set daemon_ports' | grep -w ${moved:?}"
 
     # A member that leaves takes only its own routes and rules along.

@@ -5,7 +5,7 @@
 votes() { sorted docker node ls --format '{{.ManagerStatus}}'; }
 
 soon is 'Leader Reachable Reachable' votes
-# A manager checks its place two seconds after its start, and shows nothing of that. This story is about a later time.
+# A manager checks its place two seconds after its start, and shows nothing of that. This test script tests what happens after that.
 sleep 4
 host unplug manager3
 soon is down docker node inspect -f '{{.Status.State}}' manager3

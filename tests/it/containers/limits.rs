@@ -14,7 +14,7 @@ struct Setting {
 }
 
 const MEMORY: Setting = setting("memory", "memory.limit_in_bytes", "memory.max");
-const PROCESSOR: Setting = setting("cpu", "cpu.cfs_quota_us", "cpu.max");
+const CPU: Setting = setting("cpu", "cpu.cfs_quota_us", "cpu.max");
 const PROCESSES: Setting = setting("pids", "pids.max", "pids.max");
 const MEMBERS: Setting = setting("pids", "cgroup.procs", "cgroup.procs");
 const FREEZER: Setting = setting("freezer", "freezer.state", "cgroup.freeze");
@@ -63,7 +63,7 @@ fn root_container_lives_and_dies_within_its_limits() {
         assert_eq!(MEMORY.read(&group), "67108864");
         assert_eq!(PROCESSES.read(&group), "50");
         let half = if is_unified() { "50000 100000" } else { "50000" };
-        assert_eq!(PROCESSOR.read(&group), half);
+        assert_eq!(CPU.read(&group), half);
         assert_eq!(MEMBERS.read(&group).lines().count(), 1);
 
         // The container sees its own cgroup, and so does a command that `exec` runs in it.
@@ -90,7 +90,7 @@ fn root_container_lives_and_dies_within_its_limits() {
 
         test.shoal("manager1", "stop -t 1 bound").await;
         test.shoal("manager1", "rm bound").await;
-        for file in [MEMORY, PROCESSOR, PROCESSES, FREEZER] {
+        for file in [MEMORY, CPU, PROCESSES, FREEZER] {
             let path = file.path(&group);
             assert!(!path.exists(), "`{}` is left", path.display());
         }

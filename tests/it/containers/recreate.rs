@@ -1,4 +1,4 @@
-//! Tools renew a container by making it again from its inspection. A refusal half-way would lose
+//! Tools recreate a container from its `inspect` output. An error halfway through would lose
 //! the service.
 
 use crate::harness::socket::request;

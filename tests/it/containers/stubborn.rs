@@ -1,4 +1,4 @@
-//! Programs that never end a line, or never end.
+//! Programs that never write a newline, or never exit.
 
 use crate::harness::host_script::play;
 use crate::harness::script;

@@ -1,4 +1,4 @@
-//! Programs that are talked to: terminals, detaching, exit codes, signals.
+//! Interactive programs: terminals, detaching, exit codes, signals.
 
 use crate::harness::{TestCluster, eventually, with_hosts};
 use nix::sys::signal::{Signal, kill};

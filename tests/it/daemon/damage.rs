@@ -106,7 +106,7 @@ mod ci {
             let root = host_dir(test, "manager1").join("data/images");
             cut_for_good(&root.join("index.json"));
             restart(test, "manager1").await;
-            logged(test, "manager1", &["index.json.damaged-", "set aside"]).await;
+            logged(test, "manager1", &["index.json.damaged-", "was renamed"]).await;
             eventually("info warns of the list", async || {
                 let warned = test.try_shoal("manager1", "info --format {{.Warnings}}").await;
                 let warned = warned.map_err(|err| err.to_string())?;
@@ -129,7 +129,7 @@ mod ci {
     }
 
     #[test]
-    fn root_damaged_container_runs_until_it_is_killed_and_is_then_put_aside() {
+    fn root_damaged_container_runs_until_it_is_killed_and_is_then_quarantined() {
         with_hosts(1, 0, &[], async |test| {
             let run = "run -d busybox sleep 54321";
             let hurt = test.shoal("manager1", run).await.trim().to_owned();
@@ -324,7 +324,7 @@ mod long {
     use super::*;
 
     #[test]
-    fn root_each_file_of_a_manager_is_flipped_cut_and_removed_by_itself() {
+    fn root_each_file_of_a_manager_is_flipped_cut_and_removed_in_turn() {
         with_cluster(1, 1, async |test| {
             test.allow_slow_restarts().await;
             play(test, "daemon/damaged_disks rules apart_on_manager", &[]).await;
@@ -332,7 +332,7 @@ mod long {
     }
 
     #[test]
-    fn root_each_file_of_a_worker_is_flipped_cut_and_removed_by_itself() {
+    fn root_each_file_of_a_worker_is_flipped_cut_and_removed_in_turn() {
         with_cluster(1, 1, async |test| {
             test.allow_slow_restarts().await;
             play(test, "daemon/damaged_disks rules apart_on_worker", &[]).await;

@@ -88,7 +88,8 @@ same() { "${@:2}" >now && diff "$1.before" now >&2; }
 
 # Replaces a task on each node. A node can only do that after it has acted on all of its assignments.
 probe() {
-    round=$((round + 1))
+    local round
+    round=$(date +%s%N)
     update --env-add "ROUND=$round" probe && soon runs_round manager1 && soon runs_round worker1
 }
 runs_round() { on "$1" within probe env | grep -qx "ROUND=$round"; }
@@ -125,7 +126,7 @@ hurt() {
     host start-daemon "$1"
 }
 
-# The files whose loss needs a person are put back by this test.
+# This test restores the files whose loss needs an operator.
 save() { (cd "$(root "$1")" && shopt -s nullglob && tar -c --xattrs certs/node.* images/blobs volumes/*/stamp.*) >saved.tar; }
 put_back() { host kill-daemon "$1"; tar -x --xattrs -C "$(root "$1")" -f saved.tar; host start-daemon "$1"; }
 still_run() { local id; for id in $2; do is true on "$1" docker inspect -f '{{.State.Running}}' "$id"; done; }
@@ -176,6 +177,5 @@ apart() {
 apart_on_manager() { apart manager1; }
 apart_on_worker() { apart worker1; }
 
-round=0
 use_everything
 for part; do $part; done

@@ -12,7 +12,7 @@ import re
 import sys
 import zlib
 
-# It has a checksum, and the node goes on by itself whatever happens to the file.
+# It has a checksum, and the node recovers automatically whatever happens to the file.
 STATE = "state"
 # The second copy of such a file.
 SPARE = "spare"
@@ -30,7 +30,7 @@ PLAIN = "plain"
 OTHER = "other"
 
 ID = "[0-9a-z]+"
-# A folder ends with a slash, and stands for everything in it.
+# A directory ends with a slash, and stands for everything in it.
 RULES = {
     "format": (STATE, "format"),
     "engine-id": (STATE, "engine-id"),
@@ -66,11 +66,11 @@ RULES = {
     "volume-spare": (SPARE, r"volumes/[^/]+/volume\.json\.spare"),
     "volume-marks": (MARK, r"volumes/[^/]+/mark\.[a-z-]+"),
     "volume-stamp": (STAMP, rf"volumes/[^/]+/stamp\.{ID}\.[0-9]+"),
-    # Without it the volume counts as put back, which `put_back.sh` tests.
+    # Without it the volume counts as reverted to a snapshot, which `reverted_disks.sh` tests.
     "volume-sent": (OTHER, rf"volumes/[^/]+/sent\.{ID}\.{ID}\.[0-9]+\.[0-9]+"),
     # The same holds for this one, which `backups.sh` tests.
     "volume-backed-up": (OTHER, r"volumes/[^/]+/backed-up\.[0-9]+"),
-    # Without it a copy of project files counts as written, and is kept.
+    # Without it a copy of an uploaded bind mount counts as modified, and is kept.
     "volume-hashes": (OTHER, "volumes/[^/]+/sent-hashes"),
     "received": (STATE, "volumes/[^/]+/received"),
     "volume-content": (OTHER, rf"(volumes/[^/]+|copies/{ID}/{ID})/(_data/|fs/|btrfs\.img)"),
@@ -99,7 +99,7 @@ RULES = {
 ONLY_IN_MOVES = {"received"}
 # These need a dockerd, so volumes/from_docker/swarm.sh damages them.
 ONLY_BESIDE_DOCKER = {"docker-root", "from-docker", "from-docker-spare"}
-# These come and go while a file is replaced, or are what the daemon has set aside.
+# These come and go while a file is replaced, or are damaged files that the daemon has renamed.
 PASSING = re.compile(r".*\.(tmp|next|damaged[-0-9]*)|images/tmp/.*")
 
 
@@ -108,7 +108,7 @@ def kind_of(name):
 
 
 def files(root, below=""):
-    """Yields each regular file with its kind, and each folder that has a rule."""
+    """Yields each regular file with its kind, and each directory that has a rule."""
     for entry in os.scandir(os.path.join(root, below)):
         name = below + entry.name
         if PASSING.fullmatch(name):
@@ -133,7 +133,7 @@ def check(roots):
     faults = [f"no rule for {path}" for path, kind in found if not kind]
     protected = [path for path, kind in found if kind and RULES[kind][0] in (STATE, SPARE, IDENTITY)]
     faults += [f"no valid checksum on {path}" for path in protected if not has_checksum(path)]
-    # A rule that matches nothing would hide that the story no longer uses what makes the file.
+    # A rule that matches nothing would hide that the test script no longer uses what makes the file.
     faults += [f"no file of the kind {kind}" for kind in RULES.keys() - ONLY_IN_MOVES - ONLY_BESIDE_DOCKER - {kind for _, kind in found}]
     if faults:
         sys.exit("\n".join(faults))

@@ -126,8 +126,8 @@ releases() {
         [ "$version" != 3 ] || is 'kept kept kept' shoal stack history --format '{{.Images}}' shop
     done
     is 'gone kept' eval "shoal stack history --format '{{.Images}}' shop | uniq"
-    refused "can't come back" shoal stack rollback --to 1 shop
-    refused "can't come back" shoal svc rollback --to 1 shop_web
+    refused "can't be restored" shoal stack rollback --to 1 shop
+    refused "can't be restored" shoal svc rollback --to 1 shop_web
     shoal stack rollback shop
     soon is 8 within shop_web cat /version
     nobody_has_suffered

@@ -1,5 +1,5 @@
-//! Damaged files of a daemon: each is recovered or named with the way out, and the others do not
-//! notice.
+//! Damaged files of a daemon: each is recovered or reported with a fix, and the others are not
+//! affected.
 
 use crate::daemon::damage::cut_for_good;
 use crate::harness::{TestCluster, eventually, with_cluster};

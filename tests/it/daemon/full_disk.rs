@@ -152,14 +152,14 @@ mod ci {
     }
 
     #[test]
-    fn root_old_releases_make_room_and_a_full_node_starts_again() {
+    fn root_old_releases_make_space_and_a_full_node_starts_again() {
         with_cluster(1, 0, async |test| {
             tell(test, "daemon/disk_hogs releases reboot_when_full", &[]).await;
         });
     }
 
     #[test]
-    fn root_full_data_root_fails_pulls_imports_and_containers_clearly_until_there_is_room() {
+    fn root_full_data_root_fails_pulls_imports_and_containers_clearly_until_there_is_space() {
         with_hosts(1, 0, &["--insecure-registry", REGISTRY], async |test| {
             let registry = Registry::start(test, Users::Open).await;
             let (layer, sum) = noise_layer("noise", 16 << 20);

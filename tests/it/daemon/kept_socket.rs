@@ -12,7 +12,7 @@ fn root_mounted_sockets_work_after_a_restart_and_a_crash() {
 }
 
 #[test]
-fn root_socket_survives_its_keeper_and_its_loss_is_reported() {
+fn root_socket_survives_its_supervisor_and_its_loss_is_reported() {
     let script = script!("kept_socket.sh", "lost_keeper");
     play(&format!("{PRELUDE}{script}"));
 }

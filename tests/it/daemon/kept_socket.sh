@@ -5,7 +5,7 @@
 set -e
 
 # * `ping NAME` asks through the file that the container has at `/api`.
-# * `keeper` prints the process id of the keeper of `/run/docker.sock`.
+# * `keeper` prints the process id of the supervisor of `/run/docker.sock`.
 define_helpers() {
     proxy() {
         docker run -d --name "$1" --stop-signal KILL -v "$2:/api" busybox sleep 1000
@@ -43,7 +43,7 @@ restart_and_crash() {
 # shellcheck disable=SC2046 # The output of a command is split into words on purpose.
 lost_keeper() {
     up --live-restore; proxy one /run/docker.sock
-    kill -9 $(keeper); soon grep 'keeper exited' daemon.log
+    kill -9 $(keeper); soon grep 'socket-keeper. exited' daemon.log
     crash; up --live-restore; is OK ping one
     no_match 'earlier daemon' daemon.log
 

@@ -56,7 +56,7 @@ soon shoal volume backup plain --to "$PWD/repository"
 is '' cat out/*
 
 docker service scale -d plain=0
-# A folder with backups may be missing after a restore, as on a node that has not mounted it.
+# A directory with backups may be missing after a restore, as on a node that has not mounted it.
 shoal volume restore plain
 rm -r repository
 soon shoal volume backup plain

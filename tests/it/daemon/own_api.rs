@@ -51,10 +51,10 @@ fn root_every_json_answer_fits_the_openapi_document() {
             }
             unchecked.remove(route);
         }
-        // A restore answers with the same type as `survivor`. The stories of backups read their
-        // list, and restore them. The story of platforms combines images. Providers, logins and
-        // links need an issuer or a user at the access port, as the stories of `team` have. The
-        // stories of moving in have a Docker to take images and secrets from. The client reads the
+        // A restore answers with the same type as `survivor`. The backup tests read their
+        // list, and restore them. The platform test combines images. Providers, logins and
+        // links need an issuer or a user at the access port, as the tests in `team` have. The
+        // Docker import tests have a Docker to take images and secrets from. The client reads the
         // probes of routes in `deploy_outcomes.sh`.
         unchecked.retain(|route| !route.starts_with("post /login/"));
         let untried = [

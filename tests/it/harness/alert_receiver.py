@@ -1,4 +1,4 @@
-"""Receives alerts on port 9000, in the story's folder. Files that are named after a request's path steer it.
+"""Receives alerts on port 9000, in the test script's directory. Files that are named after a request's path steer it.
 
 NAME.key     the signing key; a request with another signature gets status 401 and is not noted
 NAME.status  the status to answer with

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# A site that fails on demand, and one client that visits it, for the stories about requests.
+# A site that fails on demand, and one client that visits it, for the test scripts about requests.
 
 # The version `bad` fails every request. `buggy` fails only /cgi-bin/bug. All fail while the file /tmp/down exists.
 # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.

@@ -91,7 +91,7 @@ impl Flow {
         line.unwrap().unwrap_or_else(|| panic!("{} ended", self.what))
     }
 
-    /// Waits for a client that exits by itself, and returns its report.
+    /// Waits for a client that exits without being stopped, and returns its report.
     pub(crate) async fn finish(mut self) -> Value {
         let text = self.line().await;
         self.child.wait().await.unwrap();

@@ -19,7 +19,7 @@ cgroup=$3
 is_compares=text
 # shellcheck disable=SC2034 # `soon` reads it.
 soon_pause=0.05
-attempt() { "$@" >last 2>&1; }
+hushed() { "$@" >last 2>&1; }
 # up FLAG…: starts dockerd, through the program in $via if there is one.
 up() {
     # shellcheck disable=SC2086,SC2154 # A script may set `via` to a command with its arguments.
@@ -31,7 +31,7 @@ up() {
 down() { kill "$daemon"; wait "$daemon"; }
 crash() { kill -9 "$daemon"; wait "$daemon" || true; }
 running() { docker ps -f status=running --format '{{.Names}}' | sort | xargs; }
-# certificate NAME [AUTHORITY]: NAME.pem and NAME.key, for localhost or else an authority.
+# certificate NAME [CA]: NAME.pem and NAME.key, for localhost or else a CA.
 certificate() {
     openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj "/CN=$1" -keyout "$1.key" -out "$1.pem" \
         ${2:+-CA $2.pem -CAkey $2.key -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost}

@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 pub(crate) const CHECKS: &str = include_str!("checks.sh");
 
 /// The shell code that calls a function of a script, with the shell's arguments. The script is in
-/// the folder of the calling file: `script!("copies.sh", "links_of_an_image")`.
+/// the directory of the calling file: `script!("copies.sh", "links_of_an_image")`.
 macro_rules! script {
     ($file:literal, $function:literal) => {
         concat!(
@@ -36,9 +36,9 @@ pub(crate) use script;
 
 /// Longest time for anything in a test to come about.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
-/// The pause before a condition is looked at again is this part of the time that it has taken so
-/// far. Most looks start a client, so a long wait with short pauses would take the processors from
-/// the daemons that it waits for.
+/// The pause between two checks of a condition is this fraction of the time waited so far. Most
+/// checks start a client, so a long wait with short pauses would take CPU time from the daemons
+/// that it waits for.
 const POLL_DIVISOR: u32 = 20;
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(20);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -172,7 +172,7 @@ impl TestCluster {
         self.cluster.as_mut().unwrap()
     }
 
-    /// A folder of the test's own.
+    /// A directory of the test's own.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -285,7 +285,7 @@ impl TestCluster {
     }
 
     /// For tests that restart a daemon and expect its tasks to stay. Unoptimised daemons on busy
-    /// cores may need more than the default lease and down limit.
+    /// cores may need more than the default lease and node timeout.
     pub(crate) async fn allow_slow_restarts(&self) {
         self.set_labels(json!({ "shoal.lease": "20s", "shoal.down-limit": "21s" })).await;
     }

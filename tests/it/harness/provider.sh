@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The buttons of a provider's console, for stories. A snapshot has a host's data root, and a host has one at a time.
+# The buttons of a provider's console, for test scripts. A snapshot has a host's data root, and a host has one at a time.
 # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 
 # `snapshot NAME` copies the disk of a running host, which stands still meanwhile.

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What every scene begins with. A scene runs on a host of its own, in an empty folder, with `shoal` and Docker's
+# The prelude of the test scripts in clients/scenes. Each runs on a host of its own, in an empty directory, with `shoal` and Docker's
 # `docker` in PATH. The first command that fails ends it.
 set -Eeu
 trap 'echo "${BASH_SOURCE##*/}:$LINENO: failed: $BASH_COMMAND" >&2' ERR

@@ -1,5 +1,5 @@
-//! Network namespaces of hosts and containers, entered by the tests themselves: a probe costs no
-//! process.
+//! Network namespaces of hosts and containers, entered by the tests themselves: a probe needs no
+//! new process.
 
 use crate::harness::{TestCluster, eventually};
 use crate::networks::overlay::{Answer, parsed};
@@ -139,7 +139,7 @@ pub(crate) async fn ends(test: &TestCluster, host: &str, container: &str, networ
     Both::found_in(&text.await.unwrap())
 }
 
-/// The virtual addresses of a service with one network.
+/// The virtual IPs of a service with one network.
 pub(crate) async fn vips(test: &TestCluster, service: &str) -> Both {
     let format = "{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}";
     let host = test.cluster().host("manager1").unwrap();

@@ -1,4 +1,4 @@
-//! Runs stories: scripts that drive a whole cluster from outside. Each begins with `story.sh`.
+//! Runs the test scripts that drive a whole cluster from outside. Each begins with `story.sh`.
 
 use crate::daemon::full_disk::{fill, fill_rest, inside, on_small_disk};
 use crate::harness::{TestCluster, docker_program, replace_binary, shoal_program};
@@ -32,7 +32,7 @@ pub(crate) async fn play(test: &mut TestCluster, line: &str, variables: &[(&str,
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("it/{name}.sh"));
     let errors = test.dir().join("errors");
     let first = test.cluster().host("manager1").unwrap();
-    // Each host has a `/run` of its own, so none of them sees this folder.
+    // Each host has a `/run` of its own, so none of them sees this directory.
     let laptop = tempfile::Builder::new().prefix("shoal-laptop-").tempdir_in("/run").unwrap();
     let mut shell = tokio::process::Command::new("bash")
         .arg(script)

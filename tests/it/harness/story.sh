@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What all stories share. They run in an empty folder, with `docker` and `shoal` talking to manager1.
+# Helpers for all test scripts that drive a cluster. They run in an empty directory, with `docker` and `shoal` talking to manager1.
 set -eE
 . "${BASH_SOURCE%/*}/checks.sh"
 . "${BASH_SOURCE%/*}/background.sh"
@@ -16,12 +16,12 @@ docker() { timeout 90 "$DOCKER" "$@" 8>&- 9<&-; }
 shoal() { timeout 90 "$SHOAL" --host "$DOCKER_HOST" "$@" 8>&- 9<&-; }
 # `host ACTION NAME` does something to a machine: see `act` in story.rs.
 host() { echo "$*" >&8; read -r init_pid <&9; }
-# `inside NAME COMMAND…` runs a command on a host, in the current folder unless that is on the laptop.
+# `inside NAME COMMAND…` runs a command on a host, in the current directory unless that is on the laptop.
 inside() {
     host find "$1"
     env -C "${PWD/#$LAPTOP*//}" "$SHOAL" playground enter --init-pid "$init_pid" -- "${@:2}" 8>&- 9<&-
 }
-# `in_project NAME` makes a project's folder on the user's laptop, and goes there. No host can see it.
+# `in_project NAME` makes a project's directory on the user's laptop, and goes there. No host can see it.
 in_project() { mkdir -p "$LAPTOP/$1"; cd "$LAPTOP/$1"; }
 # `seen_on NAME PATH` prints the path by which this machine sees that host's file, such as one on the host's own disk.
 seen_on() { host find "$1"; echo "/proc/$init_pid/root$2"; }
@@ -43,10 +43,10 @@ replicas() { docker service ls -f "name=$1" --format '{{.Replicas}}'; }
 state() { docker service inspect -f '{{with .UpdateStatus}}{{.State}}{{end}}' "$@"; }
 leader() { docker node ls --format '{{.Hostname}} {{.ManagerStatus}}' | sed -n 's/ Leader$//p'; }
 is_down() { is Down docker node ls -f "name=$1" --format '{{.Status}}'; }
-# `volume NAME FORMAT` and `cert HOST FORMAT` inspect one. A story about a single volume has a `volume FORMAT` instead.
+# `volume NAME FORMAT` and `cert HOST FORMAT` inspect one. A test script about a single volume has a `volume FORMAT` instead.
 volume() { shoal volume inspect --cluster -f "$2" "$1"; }
 cert() { shoal cert inspect -f "$2" "$1"; }
-# Saves the root of the cluster's local authority.
+# Saves the root of the cluster's local CA.
 trust() { shoal cert root >root.pem; }
 # The running containers of a service on one node, and a command in each of them.
 containers() { docker ps -qf "label=com.docker.swarm.service.name=$1"; }

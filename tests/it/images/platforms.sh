@@ -73,7 +73,7 @@ builds() {
     runs narrow worker2 "$for_narrow hello $for_narrow hello"
     printf 'FROM scratch\nRUN ["/absent"]\n' >Dockerfile.failing
     refused "no node is linux/s390x" shoal build --platform linux/s390x -f Dockerfile.failing app
-    refused "with --output stays on one node" shoal build --platform "linux/$narrow" -o out -f Dockerfile.failing app
+    refused "with --output can't be split across nodes" shoal build --platform "linux/$narrow" -o out -f Dockerfile.failing app
 }
 
 placement() {

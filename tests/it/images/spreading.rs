@@ -5,7 +5,7 @@ use crate::harness::registry::{REGISTRY, Registry, Users, noise_layer};
 use crate::harness::{SPARES_ON_ANY_DISK, TestCluster, eventually, with_hosts};
 use crate::security::identities::{inside_async, stored};
 use nix::sys::signal::Signal;
-use shoal_model::images::PeerRequest;
+use shoal_model::messages::images::PeerRequest;
 use shoal_model::rpc::Method;
 use shoal_transport::{Endpoint, EndpointOptions, Expect, IdentityHandle, call};
 use std::net::SocketAddr;
@@ -491,7 +491,7 @@ mod ci {
     }
 
     #[test]
-    fn root_disk_that_fills_during_a_transfer_is_named_and_the_task_starts_once_there_is_room() {
+    fn root_disk_that_fills_during_a_transfer_is_named_and_the_task_starts_once_there_is_space() {
         with_nodes(1, 1, SLOW, async |test| {
             on_small_disk(test, "worker1", 96 << 20).await;
             build(test, "manager1", "web", "one", 8 * MIB).await;

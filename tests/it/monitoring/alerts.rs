@@ -2,7 +2,7 @@
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;
-use shoal_model::condition::ConditionKind;
+use shoal_model::monitoring::condition::ConditionKind;
 
 #[test]
 fn root_alerts_are_signed_retried_and_silenced_and_keep_their_id_when_the_leader_dies() {
@@ -10,12 +10,12 @@ fn root_alerts_are_signed_retried_and_silenced_and_keep_their_id_when_the_leader
 }
 
 #[test]
-fn the_alerts_of_every_kind_of_condition_are_awaited_by_a_story() {
+fn the_alerts_of_every_kind_of_condition_are_awaited_by_a_test_script() {
     let script = include_str!("alerts.sh");
     // No manager knows of these conditions, so no receiver gets alerts for them.
     let local = [ConditionKind::Disconnected, ConditionKind::Unhealthy];
-    // Other stories cover these conditions, because they need version 0.1.0, a dockerd, a snapshot,
-    // a small host, a resolver or a team.
+    // Other test scripts cover these conditions, because they need version 0.1.0, a dockerd, a
+    // snapshot, a small host, a resolver or a team.
     let elsewhere = [
         ConditionKind::NetworkStale,
         ConditionKind::DnsRecordStale,
@@ -78,7 +78,7 @@ mod long {
     use super::*;
 
     #[test]
-    fn root_a_manager_without_a_leader_alerts_by_itself_and_the_heartbeat_stops() {
+    fn root_a_manager_without_a_leader_alerts_automatically_and_the_heartbeat_stops() {
         story(3, "worker1 quorum");
     }
 
@@ -113,7 +113,7 @@ mod long {
     }
 
     #[test]
-    fn root_alerts_tell_of_dns_records_and_floating_addresses_in_trouble() {
+    fn root_alerts_report_failing_dns_records_and_floating_ips() {
         story(1, "manager1 records");
     }
 

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Conditions are provoked and mended, and a real server receives both ends. The first argument names the host of that
-# server, and the others the parts to play.
+# Conditions are provoked and fixed, and a real server receives both alerts. The first argument names the host of that
+# server, and the others the parts to run.
 . "${0%/*}/../harness/story.sh"
 . "${0%/*}/../harness/failing_site.sh"
 
@@ -14,7 +14,7 @@ server=$address:9000
 background server python3 "${0%/*}/../harness/alert_receiver.py"
 
 # Some conditions need more than a minute.
-patiently() { soon "$@" 2>/dev/null || soon "$@" 2>/dev/null || soon "$@"; }
+patiently() { (soon "$@") 2>/dev/null || (soon "$@") 2>/dev/null || soon "$@"; }
 count() { grep -c "$1" "$2" || test $? = 1; }
 last_change() { grep " $1 $2 " team.alerts | tail -n 1; }
 began() { patiently grep -q "^began $1 $2 " team.alerts; }
@@ -316,7 +316,7 @@ requests() {
     ended route_failing shop
 }
 
-# No visitor comes while something is wrong.
+# No request arrives while something is wrong.
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 routes() {
     site() { shoal svc create -d --name "$1" --stop-signal KILL --constraint node.role==worker --route "$1.test:80" "${@:2}"; }
@@ -350,7 +350,7 @@ routes() {
     has 'service `frozen` hangs' shoal route ls
     is down shoal route ls -f service=frozen --format '{{.State}}'
     has 'port 443' shoal svc explain fine
-    soon has 'keeps visitors from port 443 of `manager1`; neither visitors nor other nodes reach port 443 of `worker1`' status
+    soon has 'blocks clients from port 443 of `manager1`; neither clients nor other nodes can reach port 443 of `worker1`' status
 
     rules manager1 delete table inet own
     rules worker1 delete table inet own
@@ -365,7 +365,7 @@ routes() {
 # shellcheck disable=SC2329 # providers.sh calls `outside`.
 records() {
     outside() { nsenter --net="$beside" "$@"; }
-    . "${0%/*}/../entrance/providers.sh"
+    . "${0%/*}/../ingress/providers.sh"
     echo 'old 60 A 192.0.2.9' >example.org.zone
     name_server example.org
     use_provider rfc2136 "$address"
@@ -445,7 +445,7 @@ END
     shoal volume backup data --verify true
     ended rehearsal_failed data
 
-    # A stamp that a node makes up is a warning, and takes nothing from the task.
+    # A generation marker that a node forges raises a warning, and does not affect the task.
     local task
     task=$(shoal svc ps -q -f desired-state=running db)
     shoal volume create forged

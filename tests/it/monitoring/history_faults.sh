@@ -23,7 +23,7 @@ on worker1 docker top "$box"
 is events_lost events --node worker1 -f event=events_lost
 is 1/1 replicas web
 
-# The managers tell the story of a node that is dead, and say that its own is missing.
+# The managers report the history of a dead node, and say that the node's own records are missing.
 update --constraint-rm node.role==worker web
 soon is completed state web
 create pinned --placement-pref spread=node.id --replicas 4 busybox sleep 999

@@ -103,7 +103,7 @@ mod ci {
                 reader.wait_lines("hello from", 6).await;
             }
 
-            // A container that its node replaces by itself is one more of the same task.
+            // A container that its node replaces automatically is one more of the same task.
             let own = "ps -q --filter label=com.docker.swarm.service.name=talk";
             let container = test.shoal("worker1", own).await;
             let container = container.lines().next().unwrap().to_owned();

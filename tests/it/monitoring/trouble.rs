@@ -14,7 +14,7 @@ fn root_crashes_are_failed_tasks_for_docker_and_keep_their_last_words() {
 }
 
 #[test]
-fn root_kill_for_memory_is_explained_with_the_way_out() {
+fn root_kill_for_memory_is_explained_with_a_fix() {
     check(script!("trouble.sh", "out_of_memory"));
 }
 

@@ -47,7 +47,7 @@ crash_loop() {
 out_of_memory() {
     program='[ -e /gate/once ] && exec sleep 999; touch /gate/once; exec tail /dev/zero'
     shoal svc create -d --name web --limit-memory 16MiB $gate busybox sh -c "$program"
-    soon eval 'shoal svc explain web | tee out | grep -q "it runs again"' || cat out
+    (soon eval 'shoal svc explain web | tee out | grep -q "it runs again"') || { cat out; false; }
     file_has 'ran out of memory and was killed' out
     file_has 'limit of 16 MiB with `shoal svc update --limit-memory SIZE web`' out
     shoal svc ls >out
@@ -59,10 +59,10 @@ slow_start() {
     program='[ -e /gate/dead ] && { until [ -e /gate/up ]; do sleep 0.1; done; exec httpd -f; }
             until [ -e /gate/die ]; do sleep 0.1; done; touch /gate/dead; echo no such table; exit 9'
     shoal svc create --name web --readiness tcp:80 $gate busybox sh -c "$program" 2>out &
-    soon grep -q 'web.1 (starting): it is still starting (not ready: connection refused)' out || { cat out; false; }
+    (soon grep -q 'web.1 (starting): it is still starting (not ready: connection refused)' out) || { cat out; false; }
     file_lacks 'to fix|wanted|logs' out
     touch die
-    soon grep -q 'it has crashed: it exited with code 9; now it is still starting' out || { cat out; false; }
+    (soon grep -q 'it has crashed: it exited with code 9; now it is still starting' out) || { cat out; false; }
     file_has 'web.1 failed: task: non-zero exit \(9\); the last lines of its log' out
     file_has '^  \| no such table$' out
     touch up

@@ -3,7 +3,7 @@
 use crate::harness::{eventually, with_cluster};
 
 #[test]
-fn root_top_sums_up_services_and_names_a_silent_node() {
+fn root_top_sums_up_services_and_names_an_unreachable_node() {
     with_cluster(1, 1, async |test| {
         for service in [
             "--name idle --constraint node.role==worker busybox sleep 1000",

@@ -77,7 +77,7 @@ full_disk() {
     shoal run -d --name idle busybox sleep 1000
     soon above 0 peak MemoryBytes --container idle
     host fill manager1
-    # The file's last block has room for some more samples.
+    # The file's last block has space for some more samples.
     soon refused 'no usage' shoal usage --since 5s --container idle
     above 0 peak MemoryBytes --container idle
     is running shoal inspect -f '{{.State.Status}}' idle

@@ -8,8 +8,8 @@ fn root_a_manager_shows_the_usage_of_any_node_and_prunes_its_disk() {
     story(1, 1, "monitoring/usage cluster");
 }
 
-/// Plays a story on hosts that sample usage every second. Without workers, the single machine forms
-/// no cluster.
+/// Runs a test script on hosts that sample usage every second. Without workers, the single machine
+/// forms no cluster.
 fn story(managers: u8, workers: u8, line: &str) {
     with_hosts(managers, workers, &["--usage-period", "1"], async |test| {
         if workers == 0 {

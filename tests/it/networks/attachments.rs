@@ -74,7 +74,7 @@ async fn vip4(test: &TestCluster, service: &str) -> Ipv4Addr {
 }
 
 #[test]
-fn root_docker_connects_and_disconnects_and_the_way_out_and_ports_follow() {
+fn root_docker_connects_and_disconnects_and_the_default_route_and_ports_follow() {
     with_cluster(1, 0, async |test| {
         set_up(test).await;
         test.shoal("manager1", "network create -d overlay --attachable --internal inner").await;
@@ -166,7 +166,7 @@ mod ci {
     use super::*;
 
     #[test]
-    #[expect(clippy::too_many_lines, reason = "one story, told step by step")]
+    #[expect(clippy::too_many_lines, reason = "one scenario, step by step")]
     fn root_running_container_comes_into_networks_and_leaves_them() {
         with_cluster(1, 1, async |test| {
             set_up(test).await;

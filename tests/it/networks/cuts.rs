@@ -1,4 +1,4 @@
-//! Names around a pulled cable: during the cut, and right again soon after it.
+//! DNS answers during a network partition, and their recovery soon after it.
 
 use crate::harness::flow;
 use crate::harness::netcheck;

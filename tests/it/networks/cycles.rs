@@ -143,7 +143,8 @@ fn words(line: &str, count: usize) -> String {
     line.split_whitespace().take(count).collect::<Vec<_>>().join(" ")
 }
 
-/// The lines of a list of routes, without the routes that the kernel adds and removes by itself.
+/// The lines of a list of routes, without the routes that the kernel adds and removes
+/// automatically.
 fn routes(lines: Vec<String>) -> Vec<String> {
     let lasting = |line: &String| !line.contains(" expires ") && !line.contains("fe80::");
     lines.into_iter().filter(lasting).collect()
@@ -158,7 +159,7 @@ fn ruleset(lines: Vec<String>) -> Vec<String> {
         .collect()
 }
 
-/// Connections whose destination was changed, as those to virtual addresses and published ports.
+/// Connections whose destination was changed, as those to virtual IPs and published ports.
 fn tracked(lines: &[String]) -> Vec<String> {
     let changed = lines.iter().filter(|line| {
         let fields = |name: &str| -> Vec<String> {

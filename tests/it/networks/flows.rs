@@ -17,7 +17,7 @@ const CONNECTIONS: u32 = 3_000;
 const REPLICAS: u32 = 3;
 /// How far a replica's share may be from the mean, in standard deviations.
 const DEVIATIONS_MAX: f64 = 5.0;
-/// Longest pause that a flow may make while a machine with two processors restarts daemons.
+/// Longest pause that a flow may make while a machine with two CPUs restarts daemons.
 const SILENCE_MS_MAX: u64 = 2_000;
 
 fn on(node: &str) -> String {
@@ -36,7 +36,7 @@ async fn source(test: &TestCluster, node: &str, network: &str) -> String {
 }
 
 /// Servers on a network and behind a published port, a container on worker 2 that connects to their
-/// virtual address, and a client outside of the cluster that connects through a node.
+/// virtual IP, and a client outside of the cluster that connects through a node.
 pub(crate) struct Stage {
     source: String,
     vip: Ipv4Addr,
@@ -84,7 +84,7 @@ impl Stage {
     }
 }
 
-/// Flows of both protocols, by the virtual address and by a published port.
+/// Flows of both protocols, by the virtual IP and by a published port.
 pub(crate) struct Flows {
     tcp: Vec<Flow>,
     udp: Vec<Flow>,
@@ -249,7 +249,7 @@ mod ci {
     }
 
     #[test]
-    fn root_nothing_is_lost_while_authority_unlock_key_and_wireguard_keys_rotate() {
+    fn root_nothing_is_lost_while_ca_unlock_key_and_wireguard_keys_rotate() {
         netcheck::with_cluster(3, 2, async |test| {
             let udp = format!("{PORT}:{PORT}/udp");
             let words =
@@ -324,7 +324,7 @@ mod long {
     use super::*;
 
     #[test]
-    fn root_no_new_connection_fails_while_authority_unlock_key_and_wireguard_keys_rotate() {
+    fn root_no_new_connection_fails_while_ca_unlock_key_and_wireguard_keys_rotate() {
         netcheck::with_cluster(3, 2, async |test| {
             test.allow_slow_restarts().await;
             let stage = Stage::set(test, 1, "manager3", &["--constraint", &on("worker1")]).await;

@@ -1,5 +1,5 @@
-//! Published ports beside the host's own processes: kept from them, never taken from them, and
-//! there at both loopback addresses.
+//! Published ports and the host's own processes: a port is reserved, is never taken from a process
+//! that uses it, and answers at both loopback addresses.
 
 use crate::harness::spaces::{Space, wire};
 use crate::harness::{TestCluster, eventually, with_cluster};

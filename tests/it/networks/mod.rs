@@ -10,7 +10,7 @@ mod host_ports;
 mod ipv6;
 mod mtu;
 mod names;
+mod outbound;
 pub(crate) mod overlay;
 mod reach;
 mod redis;
-mod way_out;

@@ -1,4 +1,4 @@
-//! Networks across hosts as users meet them: names, virtual addresses, published ports, isolation,
+//! Networks across hosts as users meet them: names, virtual IPs, published ports, isolation,
 //! attached containers.
 
 use crate::harness::netcheck::with_cluster;
@@ -87,7 +87,7 @@ pub(crate) fn parsed(text: &str) -> Result<Answer, String> {
     }
 }
 
-/// Asks from within a container. The name is looked up by itself: a program that is linked
+/// Asks from within a container. The name is resolved in a separate step: a program that is linked
 /// statically with glibc would load its resolver from the image, which has none.
 async fn ask_in(
     test: &TestCluster,
@@ -162,7 +162,7 @@ pub(crate) fn names(test: &TestCluster) -> Vec<String> {
 }
 
 #[test]
-fn root_names_and_virtual_addresses_reach_tasks_on_every_host() {
+fn root_names_and_virtual_ips_reach_tasks_on_every_host() {
     with_cluster(1, 2, async |test| {
         let made = test.shoal("manager1", "network create --driver overlay backend").await;
         assert_eq!(
@@ -228,13 +228,13 @@ fn root_names_and_virtual_addresses_reach_tasks_on_every_host() {
     });
 }
 
-/// The virtual address of a service.
+/// The virtual IP of a service.
 pub(crate) async fn virtual_address(test: &TestCluster, service: &str) -> Ipv4Addr {
     let format = "{{with index .Endpoint.VirtualIPs 0}}{{.Addr}}{{end}}";
     let host = test.cluster().host("manager1").unwrap();
     let text = host.shoal(["svc", "inspect", "--format", format, service]).await.unwrap();
     let address = text.trim().split('/').next().unwrap();
-    address.parse().unwrap_or_else(|_| panic!("no virtual address: {text}"))
+    address.parse().unwrap_or_else(|_| panic!("no virtual IP: {text}"))
 }
 
 /// Slot to address of the tasks of `web`, as their nodes say.
@@ -298,7 +298,7 @@ fn root_published_port_answers_on_every_node_and_shows_the_clients_address() {
 }
 
 #[test]
-fn root_networks_are_apart_and_internal_ones_have_no_way_out() {
+fn root_networks_are_isolated_and_internal_ones_have_no_outbound_access() {
     with_cluster(1, 1, async |test| {
         for line in ["network create -d overlay front", "network create -d overlay --internal back"]
         {
@@ -334,7 +334,9 @@ fn root_networks_are_apart_and_internal_ones_have_no_way_out() {
         // A container in one resolves no name of the other, and gets through to no address of it,
         // on its own host or another.
         let unknown = ask_in(test, "manager1", &front, "back:8080").await;
-        assert!(unknown.is_err(), "{unknown:?}");
+        // `nslookup` writes no error, unlike a client that failed to run it.
+        let unknown = unknown.unwrap_err();
+        assert!(unknown.ends_with("exited with code 1: "), "{unknown}");
         for address in [back_address, both_in_back] {
             let through = ask_in(test, "manager1", &front, &format!("{address}:8080")).await;
             assert!(through.is_err(), "{address}: {through:?}");
@@ -348,8 +350,8 @@ fn root_networks_are_apart_and_internal_ones_have_no_way_out() {
         let outside = test.cluster().host("manager1").unwrap().address;
         let words = ping(&outside.to_string());
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let out = exec(test, "worker1", &back, &words).await;
-        assert!(out.is_err(), "{out:?}");
+        let out = exec(test, "worker1", &back, &words).await.unwrap_err();
+        assert!(out.contains("Network is unreachable"), "{out}");
     });
 }
 

@@ -1,4 +1,4 @@
-//! How containers and clients reach services in both families: virtual addresses, published ports,
+//! How containers and clients reach services in both families: virtual IPs, published ports,
 //! several networks.
 
 use crate::harness::spaces::{Space, add_ipv6, default_routes, ends, vips, wire};
@@ -45,12 +45,12 @@ fn root_dual_stack_service_answers_by_both_families_inside_and_outside() {
         let inside = Space::of_container(test, "manager1", &id);
         let own = ends(test, "manager1", &id, "dual").await;
         for (place, client) in vips(test, "web").await.at(8080).into_iter().zip(own.all()) {
-            let answer = answered("the virtual address", &inside, place).await;
+            let answer = answered("the virtual IP", &inside, place).await;
             assert_eq!(answer.client, client.to_string(), "{place}");
         }
-        // A task that connects to itself through its virtual address sees its router as the client.
+        // A task that connects to itself through its virtual IP sees its router as the client.
         for place in vips(test, "self").await.at(8080) {
-            let answer = answered("its own virtual address", &inside, place).await;
+            let answer = answered("its own virtual IP", &inside, place).await;
             assert_eq!(answer.by, id[..12]);
             let router: IpAddr = answer.client.parse().unwrap();
             assert!(!own.all().contains(&router), "{router}");
@@ -104,8 +104,8 @@ fn root_container_in_several_networks_speaks_in_each_with_its_own_address() {
                 exec(test, "manager1", &id, &["nslookup", &name]).await.unwrap();
             }
         }
-        // The way out is the first network that has one, in both families; nothing leaves by the
-        // inner one.
+        // The default route comes from the first network that has one, in both families; nothing
+        // leaves by the inner one.
         for family in ["-4", "-6"] {
             let routes = default_routes(test, "manager1", &id, family).await;
             assert!(routes.contains("dev eth1"), "{routes}");

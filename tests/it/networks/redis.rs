@@ -18,7 +18,7 @@ const IMAGE: &str = "redis:debian";
 const MEMBERS: usize = 6;
 /// Slots of a Redis Cluster.
 const SLOTS: u32 = 16_384;
-/// Longest time until a lost task runs again and its name leads to it: the managers' down limit,
+/// Longest time until a lost task runs again and its name leads to it: the managers' node timeout,
 /// and a second.
 const REPLACED_MAX: Duration = Duration::from_secs(5);
 /// Longest time until a replica of a lost master has taken over.

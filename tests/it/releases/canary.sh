@@ -77,7 +77,7 @@ shoal svc scale web=4
 soon eval 'row stable | grep " 4/4 0% "'
 is 2 seen published
 
-# A canary without room is explained, and gets no requests.
+# A canary that no node has capacity for is explained, and gets no requests.
 shoal svc update -d --canary 100% --reserve-memory 1000g web
 soon has 'the canary has no ready task' shoal svc explain web
 soon has 'free memory' shoal svc explain web

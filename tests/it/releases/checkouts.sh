@@ -62,12 +62,12 @@ refused 'only letters' ann deploy -c <(printf '%s\n' 'x-targets: {"a\e[2K": {}}'
 refused 'is not in the project' ann deploy -c compose.yaml -c <(echo 'x-targets: {production: {env_file: ../said}}')
 refused 'none of your contexts' ann deploy --target foreign
 for user in ann bob; do ann context create $user --docker host=ssh://$user@stranger.test; done
-refused 'the contexts ann, bob all lead' ann deploy --target foreign
+refused 'the contexts ann, bob all match' ann deploy --target foreign
 refused 'Stack shop on cluster other' ann --context other deploy
 SHOAL_HOST=unix:///elsewhere refused 'Stack shop on unix:///elsewhere' ann deploy
 refused 'add --context live' ann system prune -f
 
-# Short names, also from a folder below.
+# Short names, also from a directory below.
 cd conf || exit
 has shop_web ann stack ps
 refused 'shoal svc exec web' ann exec web true
@@ -103,8 +103,8 @@ in_project first
 git pull -q ../clone002 main
 has 'Nothing has changed' ann deploy
 has 'a new build of shop-web' ann deploy --plan -c compose.yaml -c <(echo 'services: {web: {privileged: true}}')
-refused 'builds of deployers' ann deploy -c compose.yaml -c <(echo 'services: {web: {image: stack.invalid/shop/shop-web}}')
-has 'A deployer has built' ann deploy --plan
+refused 'builds by deployers' ann deploy -c compose.yaml -c <(echo 'services: {web: {image: stack.invalid/shop/shop-web}}')
+has 'was built by a deployer' ann deploy --plan
 # The job's values raise no question where nothing needs an admin. Its images count until it is gone.
 as ci shoal env set MODE=fast
 has 'a new build of shop-web' ann deploy --plan -c compose.yaml -c <(echo 'services: {web: {environment: [MODE]}}')
@@ -119,5 +119,5 @@ has 'another image: `junk`' ann deploy --plan
 
 # A file that can't be read sends no command to another cluster.
 echo '}{' >>compose.yaml
-refused 'cluster is not known' ann svc ls
+refused 'cluster is therefore unknown' ann svc ls
 ann --context live svc ls

@@ -38,7 +38,7 @@ echo 'services: {search: {image: busybox, command: sleep 1000, stop_signal: SIGK
 commit 'Open the shop'
 first=$(git rev-parse --short=7 HEAD)
 
-# The files are found from a folder below them, and the two equal images are one build.
+# The files are found from a directory below them, and the two equal images are one build.
 (cd docs; deploy)
 is 1 grep -c '^Built' "$said"
 is 'http://shop.test' tail -n 1 "$said"

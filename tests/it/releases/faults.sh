@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Each fault meets four kinds of update at once, all from version 1 to version 2.
 #
-# The programs themselves write a ledger of when they begin and cease to serve, so no moment is missed.
+# The programs themselves write a log of when they start and stop serving, so no moment is missed.
 . "${0%/*}/../harness/story.sh"
 
 updated='stop-first start-first global'
@@ -134,7 +134,7 @@ disk_is_full() {
     host fill worker2
     touch gate/2
     begin
-    # A replica may find room on another node. A global task can't.
+    # A replica may find capacity on another node. A global task can't.
     soon is paused state global
     host clear worker2
     for name in "${services[@]}"; do update --label-rm shoal.update-deadline "$name"; done

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2016 # A container's shell expands what is in single quotes.
 # One project runs under real Compose on one machine, and then under Shoal on three that can't see
-# its folder. Its containers must see the same. So the story has questions, and Compose has the answers.
+# its directory. Its containers must see the same. So the script only runs queries, and Compose provides the expected results.
 . "${0%/*}/../harness/story.sh"
 . "${0%/*}/../harness/dockerd.sh"
 top=$PWD

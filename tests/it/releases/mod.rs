@@ -2,8 +2,8 @@
 
 mod deployments;
 mod faulty_nodes;
+mod framework_examples;
 mod outcomes;
-mod project_files;
 mod release_table;
 mod replacements;
 mod replica_groups;
@@ -12,4 +12,5 @@ mod rollouts;
 mod stacks;
 mod update_faults;
 pub(crate) mod updates;
+mod uploaded_mounts;
 mod whole_stack;

@@ -37,12 +37,12 @@ mod ci {
     }
 
     #[test]
-    fn root_each_kind_of_release_of_one_replica_ends_by_itself_with_the_right_version() {
+    fn root_each_kind_of_release_of_one_replica_ends_unattended_with_the_right_version() {
         release(ALL_KINDS, 1);
     }
 
     #[test]
-    fn root_each_kind_of_release_of_three_replicas_ends_by_itself_with_the_right_version() {
+    fn root_each_kind_of_release_of_three_replicas_ends_unattended_with_the_right_version() {
         release(ALL_KINDS, 3);
     }
 }

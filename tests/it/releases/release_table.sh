@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # The table of releases. Each argument names a second version of a site that has no setting but its route. The sites are
-# released side by side under steady load, and each must end by itself with the right version.
+# released side by side under steady load, and each must finish unattended with the right version.
 #
 # It prints for each site the failed requests, and the seconds from the changed line to the new answer and to the
 # command's end. `REPLICAS` is the number of each site's tasks.
@@ -128,7 +128,7 @@ second_release() {
 
 # `expect ROW EXIT_CODE VERSION`
 expect() {
-    is "$2" cat "$1.code" || { cat "$1.said" >&2; false; }
+    (is "$2" cat "$1.code") || { cat "$1.said" >&2; false; }
     soon is "$3" versions "$1_web"
     soon is "$REPLICAS/$REPLICAS" replicas "$1_web"
     is "$3" answer "$1"
@@ -149,7 +149,7 @@ for row in "${rows[@]}"; do soon is 1 answer "$row"; done
 [ ! -d breaks-one-path ] || orders 200
 mapfile -t visited < <(printf '%s\n' "${rows[@]}" | grep -v at-night)
 
-nsenter --net="$NETNS/manager1" python3 "${0%/*}/../harness/visitors.py" $$ "${visited[@]}" 8>&- 9<&- &
+nsenter --net="$NETNS/manager1" python3 "${0%/*}/../harness/site_clients.py" $$ "${visited[@]}" 8>&- 9<&- &
 visitors=$!
 for row in "${visited[@]}"; do soon test -s "$row.visits"; done
 side_by_side second_release

@@ -1,4 +1,4 @@
-//! Updates and canaries are paused, promoted or taken back, by hand or by their requests.
+//! Updates and canaries are paused, promoted or rolled back, manually or by release analysis.
 
 use crate::harness::story::{play, tell};
 use crate::harness::with_cluster;
@@ -23,6 +23,6 @@ mod long {
 
     #[test]
     fn root_requests_roll_an_update_back_and_abort_or_promote_a_canary() {
-        with_cluster(1, 1, async |test| tell(test, "releases/judging", &[]).await);
+        with_cluster(1, 1, async |test| tell(test, "releases/release_analysis", &[]).await);
     }
 }

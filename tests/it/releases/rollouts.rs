@@ -51,7 +51,7 @@ fn root_plan_writes_nothing_and_names_the_nodes_that_the_tasks_then_get() {
 }
 
 #[test]
-fn root_plan_of_several_services_uses_new_networks_and_secrets_and_the_room_of_removed_ones() {
+fn root_plan_of_several_services_uses_new_networks_and_secrets_and_the_space_of_removed_ones() {
     with_cluster(1, 0, async |test| {
         test.allow_slow_restarts().await;
         let port = "-p mode=host,target=80,published=8080";

@@ -162,7 +162,7 @@ mod ci {
     }
 
     #[test]
-    fn root_update_on_a_full_disk_pauses_and_resumes_when_there_is_room() {
+    fn root_update_on_a_full_disk_pauses_and_resumes_when_there_is_space() {
         with_cluster(1, 1, async |test| {
             test.allow_slow_restarts().await;
             on_small_disk(test, "worker1", 64 << 20).await;
@@ -191,7 +191,7 @@ mod long {
     }
 
     #[test]
-    fn root_each_kind_of_update_keeps_its_promise_without_health_image_room_or_rest() {
+    fn root_each_kind_of_update_keeps_its_promise_without_health_image_space_or_rest() {
         with_hosts(3, 2, &["--insecure-registry", REGISTRY], async |test| {
             test.cluster().join_all().await.unwrap();
             test.wait_ready(5).await;

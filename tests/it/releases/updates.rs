@@ -25,7 +25,7 @@ fn root_update_to_an_image_that_is_not_there_stops_nothing_and_is_no_success() {
         assert!(refusal.contains("already running that spec"), "{refusal}");
         assert_eq!(test.shoal("manager1", "ps -q").await, before);
 
-        // The way out of a pause.
+        // How to recover from a paused update.
         test.shoal("manager1", "svc rollback one").await;
         test.shoal("manager1", "svc scale one=2").await;
         let state = "svc inspect two --format {{.UpdateStatus.State}}";
@@ -88,7 +88,7 @@ fn root_update_keeps_the_limit_per_node_and_skips_replicas_without_a_node() {
 }
 
 #[test]
-fn root_start_first_without_room_stops_the_old_task_first() {
+fn root_start_first_without_space_stops_the_old_task_first() {
     replaces_the_only_task("--update-order start-first -p mode=host,target=80,published=8080");
 }
 

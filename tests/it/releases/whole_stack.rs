@@ -1,4 +1,4 @@
-//! A stack is deployed, changed and taken back as a whole.
+//! A stack is deployed, changed and rolled back as a whole.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;
@@ -8,16 +8,16 @@ mod ci {
 
     #[test]
     fn root_a_release_on_one_small_server_spares_the_database() {
-        with_cluster(1, 0, async |test| tell(test, "releases/room", &[]).await);
+        with_cluster(1, 0, async |test| tell(test, "releases/capacity", &[]).await);
     }
 
     #[test]
-    fn root_builds_and_volumes_go_where_there_is_room() {
-        with_cluster(1, 2, async |test| tell(test, "releases/room_elsewhere", &[]).await);
+    fn root_builds_and_volumes_go_where_there_is_space() {
+        with_cluster(1, 2, async |test| tell(test, "releases/capacity_elsewhere", &[]).await);
     }
 
     #[test]
-    fn root_a_folder_knows_where_it_goes_and_another_checkout_changes_nothing() {
+    fn root_a_directory_knows_where_it_goes_and_another_checkout_changes_nothing() {
         with_cluster(1, 0, async |test| tell(test, "releases/checkouts", &[]).await);
     }
 

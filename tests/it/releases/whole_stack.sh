@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# A stack goes forward or back as a whole. The argument names the part of the story.
+# A stack goes forward or back as a whole. The argument names the part of the test script.
 . "${0%/*}/../harness/story.sh"
 
 # The version `bad` of `web` exits at once, and the migration `broken` fails. The password `wrong` fails `web` and `cron`.
@@ -86,7 +86,7 @@ going_back() {
     # A rollback skips the failed versions, and touches neither the password nor the migration.
     local before
     before=$(tasks shop_db shop_migrate)
-    has 'keeps its present data' shoal stack rollback shop
+    has 'keeps its current data' shoal stack rollback shop
     is 'V=1 V=1 V=1 V=1' versions
     is "$(one_line "$before")" tasks shop_db shop_migrate
     is new within shop_db cat /run/secrets/password
@@ -157,7 +157,7 @@ canary() {
     is 'V=1 V=1 V=1 V=1' versions
     is "$(one_line "$before")" tasks -f desired-state=running shop_{web,worker,db}
 
-    DB=2 has 'It promotes itself after 3600s' deploy 3 --canary 50% --promote-after 1h
+    DB=2 has 'It is promoted automatically after 3600s' deploy 3 --canary 50% --promote-after 1h
     has shoal.promote-after docker service inspect -f '{{json .Spec.Labels}}' shop_web
     shoal stack promote shop
     is 'V=3 V=3 V=3 V=2' versions

@@ -11,13 +11,13 @@ use shoal_model::control::{
     ControlRequest, ControlResponse, ForwardedRequest, JoinRequest, LeaveRequest, LogsRequest,
     RaftJoinRequest, RenewRequest, WatchRequest,
 };
-use shoal_model::digest::Digest;
-use shoal_model::images::{ImageRequest, PeerRequest, TakeImage};
-use shoal_model::netstate::NetFeedRequest;
-use shoal_model::reach::{ReachRequest, Target};
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{ImageRequest, PeerRequest, TakeImage};
+use shoal_model::messages::netstate::NetFeedRequest;
+use shoal_model::messages::session::{NodeMessage, NodeVolumes};
+use shoal_model::messages::task_access::{ReachRequest, Target};
 use shoal_model::rpc::{Access, Method};
-use shoal_model::session::{NodeMessage, NodeVolumes};
 use shoal_model::volume::feed::{Held, VolumeReport};
 use shoal_model::{ContainerId, NodeDescription, NodeId, NodeRole, TaskId, Version, codec};
 use shoal_transport::ca::{Authority, SigningRequest, Subject};
@@ -65,7 +65,7 @@ fn false_report() -> VolumeReport {
         operation: None,
         former: vec![(1, None); 10_000],
         copy_snapshots: vec![7; 10_000],
-        rehearsal: None,
+        restore_test: None,
         shortage: None,
         missing_bind: None,
         is_copy_damaged: false,
@@ -128,7 +128,9 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
         Method::RaftJoin => vec![frames!(RaftJoinRequest { addr: ([10, 9, 9, 9], 1).into() })],
         Method::AdmitMachine => vec![frames!((victim, Some(victim), true))],
         Method::Boot => vec![frames!(())],
-        Method::Relocate => vec![frames!(shoal_model::relocation::Relocation::Regroup(Vec::new()))],
+        Method::Relocate => {
+            vec![frames!(shoal_model::messages::relocation::Relocation::Regroup(Vec::new()))]
+        }
         Method::RaftRejoin => vec![frames!(1u64)],
         Method::RaftLogLost => to_each_member(&frames!(())),
         Method::Control => vec![frames!(remove), frames!(ControlRequest::from(GetCluster))],
@@ -166,12 +168,14 @@ fn harmful(method: Method, own: &Identity, victim: NodeId) -> Vec<Vec<u8>> {
             vec![frames!((None::<String>, None::<String>, 0u64, 60u32, 1u32, None::<()>))]
         }
         Method::FailedRequests => {
-            vec![frames!(shoal_model::failed_requests::ReadFailedRequests::default())]
+            vec![frames!(shoal_model::route::failed_requests::ReadFailedRequests::default())]
         }
         Method::CheckAccessPort => vec![frames!(None::<u16>)],
         Method::CheckProxy => vec![frames!(())],
         Method::ConnectToIngress => vec![frames!(std::net::IpAddr::from([127, 0, 0, 1]))],
-        Method::HoldAddresses => vec![frames!(shoal_model::floating::FloatingOrders::default())],
+        Method::HoldAddresses => {
+            vec![frames!(shoal_model::ingress::floating_ip::FloatingOrders::default())]
+        }
         Method::Pieces => vec![frames!(PeerRequest::Documents(image))],
         Method::TakeImage => vec![frames!(TakeImage { name, image })],
         Method::VolumeFeed => vec![frames!(vec![false_report()])],
@@ -290,7 +294,7 @@ fn attack(test: &TestCluster, host: &str, own: &Identity, rights: Access, target
         let requests = Method::ALL.map(|method| (method, harmful(method, &own, victim)));
         let try_port = async |to: &SocketAddr| {
             let from = &endpoint(&own, 0);
-            // A bulk port has no list of workers, and leaves the judging of them to the leader.
+            // A bulk port has no list of workers, and leaves it to the leader to check them.
             let rights = if to.port() == 2378 { Access::Node } else { rights };
             for (method, requests) in &requests {
                 let is_served = try_requests(from, *to, *method, requests).await;

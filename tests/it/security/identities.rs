@@ -55,7 +55,7 @@ impl Connector for Alone {
     }
 }
 
-/// The authority's key of a cluster, read by a manager in this process from a copy of what a
+/// A cluster's CA key, read by a manager in this process from a copy of what a
 /// stopped one has on disk.
 pub(crate) async fn authority(test: &TestCluster, host: &str) -> Authority {
     let from = data_root(test, host);
@@ -170,7 +170,7 @@ fn root_node_of_another_cluster_gets_nothing() {
                 assert!(refused, "{method:?} at port {port}: {answer:?}");
             }
         }
-        // The stranger's root has not signed this manager's certificate, so the stranger does not
+        // The foreign node's root has not signed this manager's certificate, so that node does not
         // even ask to be re-admitted. With the right root, its key still belongs to no node.
         let addr = SocketAddr::new(manager.into(), 2377);
         let home = stored(test, "manager1");
@@ -268,7 +268,7 @@ mod ci {
                 let host = test.cluster_mut().host_mut(host).unwrap();
                 host.kill_daemon().await.unwrap();
             }
-            // One manager of three can't become leader, so the authority is read from what the copy
+            // One manager of three can't become leader, so the CA is read from what the copy
             // of its data has seen committed.
             let authority = authority(test, "manager1").await;
             for host in managers {

@@ -34,8 +34,8 @@ async fn place(test: &TestCluster, node: &str, name: &str) -> KnownContainer {
     }
 }
 
-/// The networks `a`, `b` and (without a way out) `c` with a service of the same name in each, on
-/// every node; `b` is published at 8090.
+/// The networks `a`, `b` and (without outbound access) `c` with a service of the same name in each,
+/// on every node; `b` is published at 8090.
 async fn set_up(test: &mut TestCluster) {
     let cluster = test.cluster_mut();
     cluster.add_host("client", CLIENT_NUMBER).await.unwrap();
@@ -267,7 +267,7 @@ mod ci {
                 let found = exec(test, "manager1", &a.id, &["nslookup", name]).await;
                 assert!(found.is_err(), "{name}: {found:?}");
             }
-            // Without a way out there is nothing but the own network, published or not.
+            // Without outbound access, a task reaches only its own network, published or not.
             let beyond: Vec<_> = own
                 .iter()
                 .copied()

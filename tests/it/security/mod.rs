@@ -1,7 +1,7 @@
 //! Who reaches what, and what a hostile container, node or user can do.
 
 mod access;
-pub(crate) mod authority;
+pub(crate) mod ca;
 mod escape;
 mod hostile;
 pub(crate) mod identities;

@@ -1,4 +1,4 @@
-//! Autoscaling under real load, and following a tag in a real registry. The script is
+//! Autoscaling under real load, and automatic image updates from a real registry. The script is
 //! `automation.sh`.
 
 use crate::harness::story::tell;

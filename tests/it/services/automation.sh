@@ -107,7 +107,7 @@ follow() {
     is two version
 
     kill %%
-    soon has 'the tag is not followed: failed to reach the registry' shoal svc explain web
+    soon has 'the automatic image update has failed: failed to reach the registry' shoal svc explain web
     soon refused 'the automation of service `web` has stalled' shoal status
     is two version
     serve

@@ -185,7 +185,7 @@ fn root_service_logs_come_from_every_node() {
 }
 
 #[test]
-fn root_bad_specs_are_refused_with_the_field_and_the_way_out() {
+fn root_bad_specs_are_refused_with_the_field_and_a_fix() {
     with_cluster(1, 0, async |test| {
         test.shoal("manager1", "svc create -d --name web --replicas 0 busybox").await;
         let cases = [

@@ -1,4 +1,4 @@
-//! The containers of a stack live as under Compose.
+//! The containers of a stack have the same lifecycle as under Compose.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;

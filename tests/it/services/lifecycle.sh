@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The containers of a stack live as under Compose. The argument names the part of the story.
+# The containers of a stack live as under Compose. The argument names the part of the test script.
 . "${0%/*}/../harness/story.sh"
 in_project shop
 
@@ -10,7 +10,7 @@ has_other() { is 1 lines containers "$1" && lacks "$2" containers "$1"; }
 
 first_start() {
     # `web` listens on the address of its own name. It and `peer` become healthy only by reaching each other.
-    # `git` has data, and opens the port of its route only when the story lets it.
+    # `git` has data, and opens the port of its route only when the test script lets it.
     cat >compose.yaml <<'END'
 x-app: &app {image: busybox, stop_signal: SIGKILL}
 services:
@@ -96,7 +96,7 @@ END
     soon is 1 lines docker ps -aq
     is_whole
     # shellcheck disable=SC2016 # The backticks are plain text.
-    soon has 'would not survive its node: `/data`' shoal status --all
+    soon has 'would be lost with its node: `/data`' shoal status --all
 
     # A mount over one needs the user's word. The slot keeps it, even without a history, and a rollback brings it back.
     local adoption
@@ -108,7 +108,7 @@ END
     shoal stack rollback --include cache --ignore-existing-data shop
     is_whole
 
-    # The way out that `svc explain` names keeps the data, and no rollback takes it away unasked.
+    # The fix that `svc explain` suggests keeps the data, and no rollback takes it away unasked.
     V=2 has "$adoption" deploy --ignore-existing-data
     # shellcheck disable=SC2086 # It is a command line.
     shoal $adoption shop_data
@@ -125,7 +125,7 @@ END
     soon is '' docker volume ls -qf label=com.docker.volume.anonymous
 }
 
-# RabbitMQ names its folder after the host. Its programs and their libraries come from this machine.
+# RabbitMQ names its directory after the host. Its programs and their libraries come from this machine.
 rabbitmq() {
     PREFIX=$(dirname "$(dirname "${SHOAL_RABBITMQ:?it is the path of rabbitmq-server from conda-forge}")")
     export PREFIX

@@ -1,4 +1,4 @@
-//! Tasks that run to an end: one-off tasks, jobs and schedules.
+//! Tasks that run to completion: one-off tasks, jobs and schedules.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;

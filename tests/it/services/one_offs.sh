@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# `svc run`. The arguments name the parts to play.
+# `svc run`. The arguments name the parts to run.
 # shellcheck disable=SC2016 # Each `$` in single quotes is expanded in a task.
 . "${0%/*}/../harness/story.sh"
 

@@ -132,7 +132,7 @@ fn root_unhealthy_task_is_replaced_on_its_node_and_history_shows_it() {
 }
 
 #[test]
-fn root_explanation_begins_with_the_way_out_that_most_nodes_need() {
+fn root_explanation_begins_with_the_fix_that_most_nodes_need() {
     with_cluster(1, 2, async |test| {
         test.shoal("manager1", "node update --availability drain manager1").await;
         let line = format!("svc create -d --name web --constraint node.labels.disk==ssd {SLEEP}");
@@ -199,7 +199,7 @@ fn root_nodes_are_removed_when_down_or_by_force() {
 }
 
 #[test]
-#[expect(clippy::too_many_lines, reason = "one story, told step by step")]
+#[expect(clippy::too_many_lines, reason = "one scenario, step by step")]
 fn root_leader_can_demote_itself_and_an_expired_token_is_refused() {
     with_hosts(3, 1, &[], async |test| {
         test.shoal("manager1", "init").await;

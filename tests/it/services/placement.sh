@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Near and apart, rebalancing, and the plans of nodes. The arguments name the parts to play.
+# Near and apart, rebalancing, and the plans of nodes. The arguments name the parts to run.
 . "${0%/*}/../harness/story.sh"
 where() { sorted docker service ps -f desired-state=running --format '{{.Node}}' "$1"; }
 tasks() { sorted docker service ps -qf desired-state=running "$1"; }
@@ -22,7 +22,7 @@ EOF
   shoal stack deploy -c shop.yaml shop
   shoal node activate worker1
   has '`--near shop_db`: met by all' shoal svc explain shop_web
-  has 'No task would be better off' shoal svc rebalance
+  has 'No task needs to move' shoal svc rebalance
   refused 'its tasks have volumes' shoal svc rebalance shop_db
 
   has 'QUORUM IS LOST' shoal node what-if manager1
@@ -86,7 +86,7 @@ returns() {
   [ "$(grep -c good answers)" -gt 100 ]
   is 'worker1 worker1 worker1 worker2 worker2 worker2' where web
   before=$(tasks web)
-  has 'No task would be better off' shoal svc rebalance
+  has 'No task needs to move' shoal svc rebalance
   is "$(one_line "$before")" tasks web
 }
 

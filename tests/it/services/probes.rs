@@ -213,7 +213,7 @@ fn root_probes_stay_inside_the_container() {
         shows(test, "grpc", &["grpc.1 Running"]).await;
         state.store(2, Ordering::Relaxed);
         shows(test, "grpc", &["grpc.1 Starting not ready: gRPC: not serving"]).await;
-        assert!(trap.accept().is_err());
+        assert_eq!(trap.accept().unwrap_err().kind(), std::io::ErrorKind::WouldBlock);
     });
 }
 

@@ -1,4 +1,4 @@
-//! Who gives way on a server that is full.
+//! Which processes are killed or throttled first on an overloaded server.
 
 mod ci {
     use crate::harness::story::tell;

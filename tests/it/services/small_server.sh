@@ -30,7 +30,7 @@ ranks_hold_unless_the_spec_says_otherwise() {
     soon shoal svc rm usual stated
 }
 
-# The server has room for one task of this size, and not for two.
+# The server has enough memory for one task of this size, and not for two.
 an_update_gives_way() {
     service large --update-order start-first $image sh -c "$(holding 220 9999)"
     soon in_task large 'pidof dd'

@@ -5,7 +5,7 @@ use crate::harness::{SOON, TestCluster, eventually, inside, script, with_cluster
 use crate::networks::overlay::{container_on, create};
 use crate::security::identities::stored;
 use async_trait::async_trait;
-use shoal_model::reach::{ReachRequest, Target};
+use shoal_model::messages::task_access::{ReachRequest, Target};
 use shoal_model::rpc::{Method, RpcError};
 use shoal_transport::{
     Connector as _, Endpoint, EndpointOptions, Expect, IdentityHandle, Peer, RpcHandler, RpcStream,

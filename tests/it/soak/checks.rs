@@ -143,8 +143,8 @@ async fn compare_host(test: &TestCluster, host: &Host, tasks: &[&Value]) -> Resu
     Ok(())
 }
 
-/// Checks that the log of a database's container matches its ledger. A database logs each line that
-/// it stores, also while the daemon is away.
+/// Checks that the log of a database's container matches its data file. A database logs each line
+/// that it stores, also while the daemon is away.
 async fn container_log(host: &Host, container: &Value) -> Result<(), String> {
     let service = &container["Labels"]["com.docker.swarm.service.name"];
     if !LEDGERS.iter().any(|(name, _)| service == name) {

@@ -1,9 +1,9 @@
-"""Measures the hosts of endurance.sh, and judges whether anything on them grows.
+"""Measures the hosts of endurance.sh, and checks whether anything on them grows.
 
     endurance.py sample RELEASE FAILED_COMMANDS    prints one sample as a line of JSON; endurance.sh calls this
     endurance.py judge FILE                        prints a table and the findings, and exits with 1 if there are any
 
-docs/contributing/lanes.md explains the verdict.
+docs/contributing/test-suites.md explains the result.
 """
 
 import collections

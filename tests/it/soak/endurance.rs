@@ -16,16 +16,16 @@ fn root_hours_of_releases_leave_memory_descriptors_and_disks_flat() {
     let minutes = minutes.as_deref().unwrap_or(MINUTES_DEFAULT);
     let releases = std::env::var("SHOAL_ENDURANCE_RELEASES");
     let releases = releases.as_deref().unwrap_or(RELEASES_DEFAULT);
-    let verdict = judged("endurance", &format!("{minutes} {releases}"));
-    assert!(verdict.status.success(), "see the lines that begin with FAILED");
+    let outcome = evaluated("endurance", &format!("{minutes} {releases}"));
+    assert!(outcome.status.success(), "see the lines that begin with FAILED");
 }
 
-/// Plays the story with these arguments, and judges its samples. They stay in a file of that name
-/// below `target`.
-fn judged(name: &str, arguments: &str) -> Output {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    std::fs::create_dir_all(folder).unwrap();
-    let samples = folder.join(format!("{name}.jsonl"));
+/// Runs the test script with these arguments, and checks its samples. They stay in a file of that
+/// name below `target`.
+fn evaluated(name: &str, arguments: &str) -> Output {
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    std::fs::create_dir_all(directory).unwrap();
+    let samples = directory.join(format!("{name}.jsonl"));
     println!("the samples are in {}", samples.display());
     with_hosts(2, 1, &["--image-keep-hours", "0"], async |test| {
         test.cluster().join_all().await.unwrap();
@@ -34,10 +34,10 @@ fn judged(name: &str, arguments: &str) -> Output {
         play(test, &format!("soak/endurance {arguments}"), &variables).await;
     });
     let judge = concat!(env!("CARGO_MANIFEST_DIR"), "/it/soak/endurance.py");
-    let verdict = Command::new("python3").args([judge, "judge"]).arg(samples).output().unwrap();
-    print!("{}", String::from_utf8_lossy(&verdict.stdout));
-    eprint!("{}", String::from_utf8_lossy(&verdict.stderr));
-    verdict
+    let outcome = Command::new("python3").args([judge, "judge"]).arg(samples).output().unwrap();
+    print!("{}", String::from_utf8_lossy(&outcome.stdout));
+    eprint!("{}", String::from_utf8_lossy(&outcome.stderr));
+    outcome
 }
 
 mod long {
@@ -45,9 +45,9 @@ mod long {
 
     #[test]
     fn root_planted_leaks_are_found() {
-        let verdict = judged("planted-leaks", "0 18 leaky");
-        assert!(!verdict.status.success());
-        let text = String::from_utf8(verdict.stdout).unwrap();
+        let outcome = evaluated("planted-leaks", "0 18 leaky");
+        assert!(!outcome.status.success());
+        let text = String::from_utf8(outcome.stdout).unwrap();
         let grows = |name: &str| text.contains(&format!("FAILED {name}: grows"));
         for name in
             ["daemon memory KiB", "daemon descriptors", "disk containers KiB", "kernel links"]

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# endurance.sh MINUTES RELEASES [leaky]: a shop that is released again and again, while visitors and other clients come and go.
+# endurance.sh MINUTES RELEASES [leaky]: a shop that is released again and again, while HTTP clients and other clients come and go.
 # It needs two managers and a worker whose daemons have `--image-keep-hours 0`. After each release, endurance.py appends a
-# sample to the file $SAMPLES. Judging that file is left to the caller.
+# sample to the file $SAMPLES. Evaluating that file is left to the caller.
 #
 # The releases are spread evenly over the minutes. A machine that is too slow for that makes fewer, but at least $releases_min.
 # With 0 minutes, all releases are made, without a pause.
@@ -104,12 +104,12 @@ round() {
     follow "$SHOAL" --host "$DOCKER_HOST" stack logs --follow --tail 5 shop
     follow curl -sN --unix-socket "$(socket)" http://shoal/shoal/v1/watch
     rm -f enough shop.visits
-    nsenter --net="$NETNS/$manager" python3 "$here/../harness/visitors.py" $$ shop 8>&- 9<&- &
+    nsenter --net="$NETNS/$manager" python3 "$here/../harness/site_clients.py" $$ shop 8>&- 9<&- &
     visitors=$!
     on manager1 release "$1" || failed_commands=$((failed_commands + 1))
     shoal svc exec shop_db true || failed_commands=$((failed_commands + 1))
     shoal stack ps shop || failed_commands=$((failed_commands + 1))
-    # Shoal never removes what an admin has built, so the admin does. The copies on the other nodes must go by themselves.
+    # Shoal never removes what an admin has built, so the admin does. The copies on the other nodes must be removed automatically.
     on manager1 shoal image prune --force || failed_commands=$((failed_commands + 1))
     on manager1 shoal builder prune --force || failed_commands=$((failed_commands + 1))
     touch enough

@@ -167,7 +167,7 @@ impl Faults<'_> {
             self.wait(0..800).await;
             self.inject(test, &hosts(test)[victim].name.clone(), fault).await;
         }
-        // Most faults end around the down limit. Some outlast the fence timeout.
+        // Most faults end around the node timeout. Some outlast the fence timeout.
         let length = if self.random.random_ratio(1, 4) { 8_000..20_000 } else { 0..5_000 };
         self.wait(length).await;
     }

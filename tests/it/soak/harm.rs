@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The container label that each update changes.
 pub(super) const RELEASE_LABEL: &str = "release";
 
-/// Remembers the containers that have run since the last verdict.
+/// Remembers the containers that have run since the last check.
 #[derive(Default)]
 pub(super) struct Witness {
     /// The labels of each container, by its id.
@@ -40,7 +40,7 @@ impl Witness {
 
     /// Fails if a container has ended without a reason. The cluster must be at rest. Returns how
     /// many lived on.
-    pub(super) async fn judge(&mut self, test: &TestCluster) -> usize {
+    pub(super) async fn evaluate(&mut self, test: &TestCluster) -> usize {
         let first = &hosts(test)[0];
         let services = patiently("services", async || list(first, "/services").await).await;
         let tasks = patiently("tasks", async || real_tasks(first).await).await;

@@ -36,9 +36,9 @@ const MINUTES_DEFAULT: u64 = 15;
 /// because a later reboot would wipe out what a fault left behind.
 const ROUNDS_PER_CHECK: usize = 4;
 
-/// Services that keep a ledger, with their published ports. `db` has a volume per slot. `solo`
-/// moves between hosts and writes to a directory that all of them share, so only fencing keeps it
-/// from running twice.
+/// Services that append to a data file, with their published ports. `db` has a volume per slot.
+/// `solo` moves between hosts and writes to a directory that all of them share, so only fencing
+/// keeps it from running twice.
 const LEDGERS: [(&str, u16); 2] = [("db", 7_001), ("solo", 7_002)];
 const SERVICES: [&str; 5] = ["db", "solo", "web", "all", "pinned"];
 const FENCED: &str = "solo";
@@ -82,11 +82,11 @@ async fn soak(test: &mut TestCluster, length: Duration, mut faults: Faults<'_>) 
         writers.write_through_every_host(test).await;
         checks::writes(test, &writers).await;
         checks::daemon_logs(test);
-        let unharmed = faults.witness.judge(test).await;
+        let unharmed = faults.witness.evaluate(test).await;
         let rounds = faults.rounds;
-        let verdict =
+        let outcome =
             format!("all hosts agree after {rounds} rounds; {unharmed} containers ran on");
-        faults.journal.note(&format!("{verdict}; {writers}"));
+        faults.journal.note(&format!("{outcome}; {writers}"));
     }
     for service in SERVICES {
         insist(test, &format!("svc rm {service}")).await;

@@ -39,7 +39,7 @@ is "$before" containers
 
 # The context leads to m1, so these two commands lose their own way into the cluster.
 boot=$(boot_id 1)
-says 'm1: no service will be away' shoal machine reboot m1
+says 'm1: no service will be unavailable' shoal machine reboot m1
 has_booted_since 1 "$boot"
 answers 1
 
@@ -51,7 +51,7 @@ answers 2
 
 refuses 'the quorum would be lost' shoal machine reboot m2
 refuses 'it is the last node' shoal machine rm --purge m3 m2
-says 'will be AWAY until the machine is back' shoal machine reboot m2
+says 'will be UNAVAILABLE until the machine is back' shoal machine reboot m2
 shoal machine rm --purge --force m2
 for number in 2 3; do
     eventually is_clean $number

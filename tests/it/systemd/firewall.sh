@@ -27,7 +27,7 @@ esac
 
 get() { is hello desk curl --silent --max-time "${2:-2}" "http://10.98.0.$1/"; }
 # The machine itself gets an answer, so it is the firewall that keeps the desk out.
-is_closed() { is hello on "${1%:*}" curl --silent --max-time 2 "http://10.98.0.$1/" && ! get "$1" 0.5; }
+is_closed() { is hello on "${1%:*}" curl --silent --max-time 2 "http://10.98.0.$1/" && ! (get "$1" 0.5); }
 reaches_out() { on 1 shoal exec plain ping -c1 -W1 10.98.0.254 && on 1 shoal exec attached ping -c1 -W1 10.98.0.254; }
 # run_advice N TEXT runs the command at the end of a warning.
 run_advice() { on "$1" sh -c "$(sed -n 's/.*run as root: //p' <<<"$2" | head -1)"; }

@@ -46,7 +46,7 @@ says 'Nothing to change' on 1 /root/shoal uninstall
 on 1 /root/shoal install >/dev/null
 is db on 1 shoal ps -a --format '{{.Names}}'
 on 1 sh -ec 'mkdir /srv/share "/var/lib/shoal/a share"; touch /srv/share/file; mount --bind /srv/share "/var/lib/shoal/a share"'
-# The floating address goes too if no daemon runs.
+# The floating IP goes too if no daemon runs.
 eventually holds_address
 on 1 systemctl stop shoal
 holds_address

@@ -21,7 +21,7 @@ killed() {
         shoal machine "$@" || status=$?
         echo 0 >"$LAB/left"
         [ $status != 0 ] || break
-        [ $status = 137 ] || abort "machine $* has failed after $kills kills"
+        [ $status = 137 ] || fail "machine $* has failed after $kills kills"
         kills=$((kills + 1))
         # The daemon of the context may be restarting.
         [ "$1" != upgrade ] || eventually shoal node ls

@@ -43,26 +43,26 @@ desk() { "$here/machines.sh" desk "$@"; }
 # The client at the desk.
 shoal() { desk "$SHOAL" "$@"; }
 
-fails() { if "$@"; then abort "this has succeeded: $*"; fi; }
+fails() { if "$@"; then fail "this has succeeded: $*"; fi; }
 
 # says PATTERN COMMAND...: the command succeeds, and its output matches the extended regular expression.
 says() {
     local output
-    output=$("${@:2}" 2>&1) || abort "${*:2}: $output"
-    grep -Eq -- "$1" <<<"$output" || abort "${*:2} does not say '$1': $output"
+    output=$("${@:2}" 2>&1) || fail "${*:2}: $output"
+    grep -Eq -- "$1" <<<"$output" || fail "${*:2} does not say '$1': $output"
 }
 
 # refuses PATTERN COMMAND...: the command fails, and its output matches. That output stays in $output.
 refuses() {
-    if output=$("${@:2}" 2>&1); then abort "${*:2} has succeeded: $output"; fi
+    if output=$("${@:2}" 2>&1); then fail "${*:2} has succeeded: $output"; fi
     echo "$output"
-    grep -Eq -- "$1" <<<"$output" || abort "${*:2} does not say '$1'"
+    grep -Eq -- "$1" <<<"$output" || fail "${*:2} does not say '$1'"
 }
 
 eventually() {
     local end=$((SECONDS + 60)) output
     until output=$("$@" 2>&1); do
-        [ $SECONDS -lt $end ] || abort "still after 60 s: $*: $output"
+        [ $SECONDS -lt $end ] || fail "still after 60 s: $*: $output"
         sleep 0.2
     done
 }

@@ -19,7 +19,7 @@ on 1 sh -ec 'echo "old:*:0:0::/root:/bin/sh" >>/etc/passwd
     printf "Match User old\n  ForceCommand /root/old system dial-stdio\n" >>/etc/ssh/sshd_config
     systemctl reload ssh; ufw limit 22/tcp; ufw --force enable'
 
-said=$(shoal machine init root@m1 2>&1) || abort "$said"
+said=$(shoal machine init root@m1 2>&1) || fail "$said"
 # The installation opens the ports of the cluster, so it does not ask for that.
 fails grep 'is closed by ufw' <<<"$said"
 import_busybox 1

@@ -46,10 +46,10 @@ start=${EPOCHREALTIME/./}
 says 'using the manager .m[23]. .* instead of .m1.' shoal node ls
 echo "Another manager has answered after $(((${EPOCHREALTIME/./} - start) / 1000)) ms"
 # ssh gives up only after 15 s. The tests of the client's `race` hold the promise of 3 s, on a paused clock.
-[ $((${EPOCHREALTIME/./} - start)) -lt 12000000 ] || abort 'the silent machine was waited for'
+[ $((${EPOCHREALTIME/./} - start)) -lt 12000000 ] || fail 'the silent machine was waited for'
 says '"Name":"ticker"' page /api/v1.51/services
 echo x | shoal secret create after -
-refuses 'still waiting for ssh://root@m1. This is about one machine' desk timeout 12 "$SHOAL" system prune --force
+refuses 'still waiting for ssh://root@m1. This command applies to one machine' desk timeout 12 "$SHOAL" system prune --force
 
 # The streams have gone on, without a gap and without a repetition.
 eventually ticks_beyond $(($(last_tick) + 5))
@@ -58,8 +58,8 @@ is '' awk '$2 != NR' "$LAB/ticks"
 eventually grep -q name=after "$LAB/events"
 is $'name=before\nname=after' grep -Eo 'name=(before|after)' "$LAB/events"
 eventually has_ended $deploy
-wait $deploy || abort "the deployment has failed: $(cat "$LAB/deploy")"
-grep -q 'begins again' "$LAB/deploy"
+wait $deploy || fail "the deployment has failed: $(cat "$LAB/deploy")"
+grep -q 'deployment starts again' "$LAB/deploy"
 is 1 on 2 shoal stack history --format '{{.Version}}' shop
 
 # It answers ssh again, but reaches no other manager.
@@ -68,7 +68,7 @@ says 'instead of .m1.' shoal service ls
 
 on 1 shoal leave --force
 says 'instead of .m1. .*: it is in no cluster' shoal service ls
-refuses 'leads to one that has other managers' shoal machine init root@m1
+refuses 'points to a cluster that has other managers' shoal machine init root@m1
 
 # Neither a read nor a change goes to another cluster at the same address.
 on 1 nft delete table inet cut

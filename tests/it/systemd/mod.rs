@@ -1,4 +1,4 @@
-//! Debian machines with systemd as process 1. Each test is a script in this folder; `lib.sh` has
+//! Debian machines with systemd as process 1. Each test is a script in this directory; `lib.sh` has
 //! its functions.
 
 use crate::harness::{portable_program, shoal_program};
@@ -99,7 +99,7 @@ mod long {
 
     #[test]
     fn root_no_new_connection_fails_while_all_ingress_nodes_reboot() {
-        play("entrance");
+        play("ingress");
     }
 
     #[test]

@@ -26,7 +26,7 @@ eventually only_eth0_is_managed
 on 1 ip route delete default proto static
 on 1 networkctl reconfigure eth0
 eventually has_static_route
-[ "$(ours)" = "$before" ] || abort "networkd changed links or routes: $(ours)"
+[ "$(ours)" = "$before" ] || fail "networkd changed links or routes: $(ours)"
 
 on 1 sh -c 'echo "10.1.2.3 known.example" >>/etc/hosts
     echo DNS=10.98.0.254 >>/etc/systemd/resolved.conf

@@ -20,13 +20,13 @@ export SHOAL_RELEASE_KEY
 give_origin() {
     local heading="The origin of Shoal's release:" offset
     offset=$(LC_ALL=C grep -aboF "$heading" "$1" | cut -d : -f 1)
-    [[ $offset =~ ^[0-9]+$ ]] || abort "$1 does not have exactly one origin: $offset"
+    [[ $offset =~ ^[0-9]+$ ]] || fail "$1 does not have exactly one origin: $offset"
     printf '%s\n' "$heading" "$SHOAL_RELEASE_KEY" "$SHOAL_RELEASE_URL" | dd of="$1" bs=1 seek="$offset" conv=notrunc status=none
 }
 sign_with() { SHOAL_RELEASE_SECRET_KEY=$(cat "$LAB/$1.key") "$packaging/sign.sh" "$site"; }
 # xtask writes beside itself, and the copy keeps that in the lab.
 cp "${XTASK:?}" "$LAB/target/host/debug/xtask"
-# lintian would take most of this test's time. It judges the package in `cargo xtask guest`, and in each release.
+# lintian would take most of this test's time. It checks the package in `cargo xtask guest`, and in each release.
 mkdir "$LAB/quick"
 ln -s /bin/true "$LAB/quick/lintian"
 package() { GZIP=-1 PATH=$LAB/quick:$PATH "$LAB/target/host/debug/xtask" package "$@"; }

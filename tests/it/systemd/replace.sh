@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A dead worker is reinstalled, and replaced by itself. One database has a backup, and the other must not start empty.
+# A dead worker is reinstalled, and replaces its own former node. One database has a backup, and the other must not start empty.
 . "$(dirname "$0")/lib.sh"
 . "$(dirname "$0")/databases.sh"
 up 1 2
@@ -15,10 +15,10 @@ echo RESTIC_PASSWORD=secret | shoal secret create backup -
 shoal volume backup --to /srv/backups kept
 old=$(shoal node inspect --format '{{.ID}}' m2)
 
-says 'service kept will be AWAY until the machine is back' shoal machine reboot --plan m2
+says 'service kept will be UNAVAILABLE until the machine is back' shoal machine reboot --plan m2
 says 'volume kept .* is moved to the new machine' shoal machine replace --plan m2
 
-# The folder stands for storage that outlives the machine.
+# The directory stands for storage that outlives the machine.
 cp -a "$LAB/m2/root/srv/backups" "$LAB/backups"
 reinstall 2
 cp -a "$LAB/backups" "$LAB/m2/root/srv/"

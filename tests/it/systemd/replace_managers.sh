@@ -18,7 +18,7 @@ give_btrfs() {
     on "$1" sh -c "cat >$library" <"$library"
 }
 
-# Knot is the machines' resolver, and sends the shop's visitors to m1.
+# Knot is the machines' resolver, and sends the shop's clients to m1.
 serve_dns() {
     printf '%s\n' '@ 1 SOA ns admin 1 1 1 1 1' '@ 1 NS ns.example.net.' 'shop 1 A 10.98.0.1' >"$LAB/example.org.zone"
     cat >"$LAB/knot.conf" <<END
@@ -57,7 +57,7 @@ on 4 nft 'add table inet provider { chain in { type filter hook input priority 0
 refuses 'UDP port 4789 is blocked' shoal machine replace --node-is-off m1 root@m4
 eventually is "$written" word db 2
 on 4 nft delete table inet provider
-said=$(shoal machine replace --node-is-off m1 root@m4 2>&1) || abort "$said"
+said=$(shoal machine replace --node-is-off m1 root@m4 2>&1) || fail "$said"
 says 'm1 is replaced by m4 at root@m4, a manager' echo "$said"
 says 'erase the old machine of .m1.' echo "$said"
 says 'delete .A 10.98.0.1., and add .*A 10.98.0.4' echo "$said"

@@ -38,12 +38,12 @@ for _ in $(seq 6); do
     eventually daemon_is_not "$daemon"
 done
 eventually on 1 shoal svc ls
-[ "$(on 1 shoal inspect --format '{{.State.Pid}}' plain)" = "$pid" ] || abort "the container was restarted"
-both_noted start || abort "a container was stopped without a shutdown"
+[ "$(on 1 shoal inspect --format '{{.State.Pid}}' plain)" = "$pid" ] || fail "the container was restarted"
+both_noted start || fail "a container was stopped without a shutdown"
 
 # journalctl finds a line by its priority, and the line has no time of its own.
 on 1 journalctl --unit shoal --priority info..info --output cat --grep '^shoal_daemon::process: serving the API'
-on 1 journalctl --unit shoal --priority err..err --output cat --grep 'serving the API' && abort "wrong priority"
+on 1 journalctl --unit shoal --priority err..err --output cat --grep 'serving the API' && fail "wrong priority"
 
 reboot_machine 1
 eventually both_noted start clean start

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # An older version deploys the projects in `files`, and makes users and backups. The hosts are
-# upgraded while visitors come and the database writes, and then the same files are deployed again.
+# upgraded while requests arrive and the database writes, and then the same files are deployed again.
 # OLD is the older `shoal`, and LEVEL is the feature level of the new one.
 # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 . "${0%/*}/../security/team/lib.sh"
@@ -111,7 +111,7 @@ upgrade() {
 old set_up
 note processes
 note marks
-setpriv --pdeathsig KILL nsenter --net="$NETNS/manager1" python3 "$here/../harness/visitors.py" $$ shop 8>&- 9<&- &
+setpriv --pdeathsig KILL nsenter --net="$NETNS/manager1" python3 "$here/../harness/site_clients.py" $$ shop 8>&- 9<&- &
 visitors=$!
 soon test -s shop.visits
 
@@ -158,7 +158,7 @@ echo 'x-dialect: swarm' >>projects/wiki/compose.yaml
 from wiki as token-deployer shoal deploy
 same marks
 
-# The backups go on, and those of the older version are neither missed nor taken for a stranger's.
+# The backups go on, and those of the older version are neither missed nor mistaken for another cluster's.
 soon_seconds=150 grows lines ls volumes/snapshots
 shoal volume backup --check shop_data
 shoal swarm backup

@@ -80,7 +80,7 @@ read_team() {
     has udp://127.0.0.1 shoal audit status
 }
 
-# What 0.2.0 did not have: a stack that behaves as under Compose, with stored variables, two versions of its files, and a folder for data.
+# What 0.2.0 did not have: a stack that behaves as under Compose, with stored variables, two versions of its files, and a data directory.
 make_project() {
     mkdir wiki && echo GREETING=hello >wiki/.env
     cat >wiki/compose.yaml <<END

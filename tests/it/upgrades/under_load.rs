@@ -9,7 +9,7 @@ use crate::harness::{
 };
 use crate::networks::flows::{Flows, Stage};
 use serde_json::{Value, json};
-use shoal_model::level::{FEATURE_LEVEL, HOLD_LABEL, V0_2};
+use shoal_model::cluster::level::{FEATURE_LEVEL, HOLD_LABEL, V0_2};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -69,7 +69,7 @@ fn root_an_older_cluster_keeps_its_data_and_users_when_its_files_are_deployed_ag
         test.cluster().join_all().await.unwrap();
         test.wait_ready(3).await;
         if level(test).await < u64::from(V0_2) {
-            println!("skipped: this story needs users, which came with 0.2.0");
+            println!("skipped: this test needs users, which came with 0.2.0");
             return;
         }
         play(test, "upgrades/deployed_again", &variables).await;

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# An older version sets up a shop with a route, standby copies, backups and alerts. All hosts are upgraded while visitors
-# come and the database writes. OLD is the older `shoal`, and LEVEL is the feature level of the new one.
+# An older version sets up a shop with a route, standby copies, backups and alerts. All hosts are upgraded while requests
+# arrive and the database writes. OLD is the older `shoal`, and LEVEL is the feature level of the new one.
 # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 . "${0%/*}/../harness/story.sh"
 here=${0%/*}
@@ -56,7 +56,7 @@ for node in $entrances; do
     soon is shop site "$node"
     mkdir "at-$node"
     cp root.pem "at-$node"
-    beside "$node" env -C "at-$node" python3 "$here/../harness/visitors.py" $$ shop
+    beside "$node" env -C "at-$node" python3 "$here/../harness/site_clients.py" $$ shop
     visitors+=($!)
     soon test -s "at-$node/shop.visits"
 done

@@ -4,7 +4,7 @@ use crate::harness::story::tell;
 use crate::harness::with_cluster;
 
 #[test]
-fn root_the_backup_of_the_cluster_is_checked_and_rehearsed() {
+fn root_the_backup_of_the_cluster_is_checked_and_verified() {
     story("cluster");
 }
 
@@ -18,12 +18,12 @@ mod ci {
     use super::*;
 
     #[test]
-    fn root_the_volumes_of_a_task_are_backed_up_at_one_instant_or_say_that_they_are_not() {
+    fn root_the_volumes_of_a_task_get_crash_consistent_backups_or_say_that_they_do_not() {
         story("group");
     }
 
     #[test]
-    fn root_snapshots_for_backups_are_of_one_instant_and_give_way_to_the_task() {
+    fn root_snapshots_for_backups_are_crash_consistent_and_free_their_space_for_the_task() {
         story("snapshots");
     }
 
@@ -33,7 +33,7 @@ mod ci {
     }
 
     #[test]
-    fn root_a_declared_backup_begins_by_itself_and_a_failed_dump_or_a_collapse_is_not_good() {
+    fn root_a_declared_backup_begins_automatically_and_a_failed_dump_or_a_collapse_is_not_good() {
         story("first dash");
     }
 }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# How backups are made, and when they don't count as good. restic is the judge. The arguments name the parts.
+# How backups are made, and when they don't count as good. The results are verified with restic. The arguments name the parts.
 . "${0%/*}/../harness/story.sh"
 
 export RESTIC_PASSWORD=password RESTIC_CACHE_DIR=$PWD/restic-cache
@@ -29,7 +29,7 @@ lock() {
 }
 unlock() { echo $RESTIC_PASSWORD >password; wait "$locker"; rm password; }
 
-# The task appends to `one` and then to `two`. Backups that are not of one instant have more in `two`, or far more in `one`.
+# The task appends to `one` and then to `two`. Backups that are not crash-consistent have more in `two`, or far more in `one`.
 is_of_one_instant() {
     local id name
     id=$(volume one '{{.LastBackup.ID}}')
@@ -106,7 +106,7 @@ snapshots() {
     shoal volume backup one --to "$PWD/one"
     has 'were paused for' shoal volume backup two --to "$PWD/two"
     is_of_one_instant
-    has 'not of one instant' shoal volume backup two --max-pause 1ms
+    has 'not crash-consistent' shoal volume backup two --max-pause 1ms
     is '- -' eval 'newest one instant; newest two instant'
     soon is 'one:warning two:warning' flagged backup_split
     shoal volume update two --apart
@@ -122,16 +122,14 @@ snapshots() {
     soon is one:notice flagged backup_late
     unlock
 
-    # One that hangs gives its snapshot up when the task needs the room. There is none for the file twice.
+    # One that hangs releases its snapshot when the task needs the disk space. Two copies of the file don't fit.
     local rewrite='for block in $(seq 0 39); do dd if=/dev/urandom of=/one/file bs=4M count=1 seek=$block conv=notrunc,fsync status=none || exit; usleep $0; done'
     shoal svc exec db sh -c "$rewrite" 0
     local free pid
     free=$(inside manager1 df --output=avail -BM "$(data one)/" | tr -dc 0-9)
     ((free <= 150)) || inside manager1 fallocate -l $((free - 150))M "$(data one)/filler"
     shoal volume backup -d one
-    # shellcheck disable=SC2329 # Another function runs it by its name.
-    found() { pid=$(inside manager1 pgrep -f -- '^/restic .* backup --json'); }
-    soon found
+    pid=$(soon inside manager1 pgrep -f -- '^/restic .* backup --json')
     # shellcheck disable=SC2086 # pgrep may have found several processes.
     inside manager1 kill -STOP $pid
     # This is a reader that takes a moment to end. Until then the kernel can't free the snapshot's space.
@@ -139,7 +137,7 @@ snapshots() {
     "$SHOAL" playground enter --init-pid "$init_pid" -- timeout 80 sh -c "exec 3<\$(echo $stills/*/file); while [ -n \"\$(ls $stills)\" ]; do sleep 0.05; done; sleep 0.3" 8>&- 9<&- &
     soon inside manager1 sh -c "ls -l /proc/[0-9]*/fd/3 | grep -q $stills"
     shoal svc exec db sh -c "$rewrite" 400000
-    has 'has given way' volume one '{{.FailedBackup.Reason}}'
+    has 'was cancelled, because its tasks need' volume one '{{.FailedBackup.Reason}}'
     is '' inside manager1 ls "$stills"
 }
 
@@ -165,7 +163,7 @@ checks() {
 
     # A check takes no lock, and waits for none.
     lock repository
-    has 'is sound' shoal volume backup one --check
+    has 'is intact' shoal volume backup one --check
     unlock
 
     mv "$pack" pack
@@ -188,12 +186,12 @@ checks() {
 cluster() {
     echo RESTIC_PASSWORD=another | shoal secret create cluster-backup -
     shoal swarm backup --to "$PWD/cluster" --keep-last 1
-    soon has 'Last Rehearsal' shoal info
+    soon has 'Last Restore Test' shoal info
     shoal swarm backup
     is 2 count cluster
     shoal swarm backup --keep-all-for 0
     is 1 count cluster
-    has 'the state in it is sound' shoal swarm backup --check
+    has 'the cluster state in it is intact' shoal swarm backup --check
 
     cp -r cluster/data data
     find cluster/data -type f -exec dd if=/dev/zero of={} bs=64 count=1 conv=notrunc status=none \;

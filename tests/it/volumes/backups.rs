@@ -1,11 +1,11 @@
-//! Backups of volumes and of the cluster. The scripts are `backups.sh`, `ledger.sh` and
+//! Backups of volumes and of the cluster. The scripts are `backups.sh`, `backup_catalog.sh` and
 //! `pauses.sh`.
 
 use crate::harness::story::tell;
 use crate::harness::{with_cluster, with_disks};
 
 #[test]
-fn root_a_database_that_is_being_written_comes_back_from_a_folder() {
+fn root_a_database_that_is_being_written_comes_back_from_a_directory() {
     story(1, 0, "folder");
 }
 
@@ -43,12 +43,12 @@ mod ci {
     }
 
     #[test]
-    fn root_backups_survive_a_server_that_is_put_back_and_a_drill_and_their_loss_is_noticed() {
-        with_cluster(1, 0, async |test| tell(test, "volumes/ledger", &[]).await);
+    fn root_backups_survive_a_server_that_is_reverted_and_a_drill_and_their_loss_is_noticed() {
+        with_cluster(1, 0, async |test| tell(test, "volumes/backup_catalog", &[]).await);
     }
 
     #[test]
-    fn root_a_worker_that_is_put_back_neither_thins_nor_hides_its_newer_backups() {
+    fn root_a_worker_that_is_reverted_neither_thins_nor_hides_its_newer_backups() {
         story(1, 1, "stale_holder");
     }
 

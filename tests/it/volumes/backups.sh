@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Backups of volumes and of the cluster. restic and SQLite are the judges.
+# Backups of volumes and of the cluster. The results are verified with restic and SQLite.
 . "$(dirname "$0")/../harness/story.sh"
 
 export RESTIC_PASSWORD=for-volumes RESTIC_CACHE_DIR=$PWD/restic-cache
@@ -155,7 +155,7 @@ append_only() {
     for _ in 1 2; do shoal volume backup db 2>>told; done
     no_match WARNING told
     is 3 lines ls store/strict/snapshots
-    has sound shoal volume backup db --check
+    has intact shoal volume backup db --check
     shoal volume restore db --as copy
     is db cat "$(data manager1 copy)/log"
     shoal status
@@ -218,7 +218,7 @@ HOSTILE
     is "$before 1 1/1" eval "sums $dir; volume db '{{.Epoch}}'; replicas db"
 }
 
-# A holder without copies is put back, while its manager lives on.
+# A primary node without copies is reverted to a snapshot, while its manager keeps running.
 stale_holder() {
     secret backup RESTIC_PASSWORD=$RESTIC_PASSWORD
     holding db worker1
@@ -230,7 +230,7 @@ stale_holder() {
     good=$(volume db '{{.LastBackup.Snapshot}}' | cut -c-8)
     put_back worker1
     soon refused "shoal volume restore db --snapshot $good" shoal status
-    has 'was put back' shoal volume backup db
+    has 'was reverted to a' shoal volume backup db
     refused "$good" shoal volume restore db
     shoal volume restore db --snapshot "$good"
     is new cat "$(data worker1 db)/orders"
@@ -241,9 +241,7 @@ stale_holder() {
 
 # Stops restic on a host in the middle of a command, and sets `pid` to its id there.
 catch() {
-    # shellcheck disable=SC2329 # Another function runs it by its name.
-    found() { pid=$(inside "$1" pgrep -f -- "^/restic .* $2"); }
-    soon found "$@"
+    pid=$(soon inside "$1" pgrep -f -- "^/restic .* $2")
     # shellcheck disable=SC2086 # pgrep may have found several processes.
     inside "$1" kill -STOP $pid
 }

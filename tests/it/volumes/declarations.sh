@@ -39,7 +39,7 @@ renaming() {
     lacks 'second writer' docker_deploy --prune -c postgres.yaml shop
     soon is 'db postgres db postgres' uniq "$log"
 
-    # Docker's client sends each service by itself, so the leader can't tell this from sharing. Its `stack deploy` prints no
+    # Docker's client sends each service separately, so the leader can't tell this from sharing. Its `stack deploy` prints no
     # warning about a new service, and its `service create` does.
     docker_deploy -c db.yaml shop
     has '`more` is a second writer of volume `shop_data`, beside `shop_db` and `shop_postgres`' \
@@ -82,7 +82,7 @@ one_writer() {
     refused 'second writer' shoal svc create --name more --mode global --mount $mount busybox sleep 999
     refused 'shoal volume update --one-writer=false shop_data' shoal svc scale shop_postgres=2
     for source in source=rows "type=bind,source=$PWD"; do
-        refused 'destroys a database' create mysql --replicas 2 --mount "$source,target=/var/lib/mysql" busybox
+        refused 'servers on the same files corrupt' create mysql --replicas 2 --mount "$source,target=/var/lib/mysql" busybox
     done
     create mysql --replicas 2 --mount "$source,target=/var/lib/mysql" --label shoal.bind./var/lib/mysql=each,many-writers busybox
     shoal svc rm mysql
@@ -160,19 +160,19 @@ protection() {
     soon is true volume shop_data '{{range .Copies}}{{if .AsOf}}true{{end}}{{end}}'
 
     # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
-    has 'secret `shop_backup` keeps its present data' shoal stack rollback --include db --to 2 shop
+    has 'secret `shop_backup` keeps its current data' shoal stack rollback --include db --to 2 shop
     stays "$all"
     has 'a rollback does not change them' shoal stack rollback --include db --prune --to 1 shop
     stays "$all"
     shoal svc rollback --to 1 shop_db 2>rollback.errors || has 'does not change' cat rollback.errors
     stays "$all"
     deploy -c db.yaml shop
-    has 'keeps what this deployment does not declare: backups' docker_deploy -c db.yaml shop
+    has 'keeps settings that this deployment does not declare: backups' docker_deploy -c db.yaml shop
     stays "$all"
 
     shop db
-    has 'keeps what this deployment does not declare' deploy --plan -c db.yaml shop
-    has 'keeps what this deployment does not declare' deploy --prune -c db.yaml shop
+    has 'keeps settings that this deployment does not declare' deploy --plan -c db.yaml shop
+    has 'keeps settings that this deployment does not declare' deploy --prune -c db.yaml shop
     stays "$all"
     shoal volume backup shop_data
     is true volume shop_data '{{range .Copies}}{{if .AsOf}}true{{end}}{{end}}'
@@ -182,7 +182,7 @@ protection() {
     stays "$all"
 
     shop db "x-backup: {to: $PWD/repository, secret: shop_backup, keep_last: 9}" "$copies, failover_within: off}" 'x-one-writer: false'
-    has 'turns off: automatic failover, the limit of one writer' deploy -c db.yaml shop
+    has 'turns off: automatic failover, the single-writer limit' deploy -c db.yaml shop
     soon is '@yearly 9 copies apart' settings
     has 'turns off: backups' update --label-add shoal.volume.shop_data.backup.to=off shop_db
     soon is 'copies apart' settings

@@ -1,4 +1,4 @@
-//! Projects move in from a real dockerd. The scripts are in `from_docker`.
+//! Projects are imported from a real dockerd. The scripts are in `from_docker`.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;

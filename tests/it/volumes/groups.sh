@@ -76,7 +76,7 @@ soon has 'wal.aside-2' shoal volume ls --cluster
 soon has 'data.aside-2' shoal volume ls --cluster
 shoal volume acknowledge data
 soon lacks_condition writes_set_aside
-has 'wal: it is taken along' shoal volume adopt data --from data.aside-2
+has 'wal: it is moved too' shoal volume adopt data --from data.aside-2
 soon is $((runs + 2)) lines cat out/found
 read -r node _ _ _ rows < <(tail -1 out/found)
 [ "$node" = "$old" ] && [ "$rows" -ge "$last" ] || { cat out/found >&2; false; }

@@ -9,7 +9,7 @@ workers='deploy: {placement: {constraints: [node.role == worker]}, update_config
 deploy() { shoal deploy --resolve-image never "$@" </dev/null; }
 node_of() { docker service ps -f desired-state=running --format '{{.Node}}' "$1"; }
 
-# `write_shop MOUNT`. The reader starts before the writer, and binds the folder above its data.
+# `write_shop MOUNT`. The reader starts before the writer, and binds the directory above its data.
 write_shop() {
     cat >compose.yaml <<END
 services:
@@ -22,7 +22,7 @@ first_deployment() {
     for node in manager1 worker1 worker2; do inside $node mount -t tmpfs none /srv; done
     in_project shop
     write_shop /srv/shop/db:/data
-    has 'starts as an empty folder' deploy --plan
+    has 'starts as an empty directory' deploy --plan
     for node in worker1 worker2; do is '' inside $node ls /srv; done
     deploy
     home=$(node_of shop_db)
@@ -53,7 +53,7 @@ refusals() {
     is "$before" on "$home" containers shop_db
 }
 
-# A stack with Swarm's meaning has its folder on both workers.
+# A stack with Swarm's defaults has its directory on both workers.
 going_over() {
     local first
     for node in worker1 worker2; do inside $node mkdir /srv/old; done
@@ -94,7 +94,7 @@ going_over() {
     soon shoal volume rm --cluster old_named
 }
 
-# The other worker has an empty folder by now, and less to do.
+# The other worker has an empty directory by now, and less to do.
 deployed_again() {
     in_project wiki
     inside "$home" mkdir /srv/nfs

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# A volume moves between worker1 and worker2 under a writer of numbered rows. The arguments name the parts to play.
+# A volume moves between worker1 and worker2 under a writer of numbered rows. The arguments name the parts to run.
 . "${0%/*}/../harness/story.sh"
 
 mkdir log
@@ -114,7 +114,7 @@ reach() {
     local end=$((SECONDS + 60))
     until [ "$(step)" = "$1" ]; do ((SECONDS < end)); done
 }
-# `faults FAULT…`: each meets a move at each step. The move ends by itself, or when it is repeated.
+# `faults FAULT…`: each meets a move at each step. The move completes automatically, or when it is repeated.
 faults() {
     for fault; do for at in ${steps:-staging stopping finishing activating}; do
         reach "$at"
@@ -126,7 +126,7 @@ faults() {
         echo "$fault while $at: $(volume '{{or .LastOperation.Error "moved"}}')" >&2
         if [ "$full" ]; then host clear "$full"; fi
         rm -f log/last
-        if ! is "$to" volume '{{.Node}}' 2>/dev/null; then
+        if ! (is "$to" volume '{{.Node}}') 2>/dev/null; then
             writes
             soon shoal volume move data "$to"
         fi
@@ -163,7 +163,7 @@ disks() {
     arrived
 }
 
-# Moves the volume while one large file is written all the time, and sets `read_mib` to what the holder's daemon has
+# Moves the volume while one large file is written all the time, and sets `read_mib` to what the primary node's daemon has
 # read since the task was told to stop. The arguments are a command for that moment.
 # shellcheck disable=SC2016 # Each `$` in single quotes is expanded later, or by another program.
 move_and_count() {
@@ -201,7 +201,7 @@ differences() {
     soon is '' staged "$to"
     writes
 
-    # The snapshots outlast the holder's daemon.
+    # The snapshots outlast the primary node's daemon.
     move_and_count host crash "$from"
     ((read_mib < 8))
 
@@ -211,7 +211,7 @@ differences() {
     ((read_mib >= 48))
     is kept in_data "$from" 'cat inner/file'
 }
-# Goes on from `differences`. The old data is gone, so the new holder must have synced all of it.
+# Continues from `differences`. The old data is gone, so the new primary node must have synced all of it.
 power_after() {
     shoal volume move data "$to"
     soon is '' volume '{{range .Former}}{{.Name}}{{end}}'
@@ -219,7 +219,7 @@ power_after() {
     arrived
 }
 
-# A switch that is stuck gives way to a reset. What it has brought may be the only data, so that is kept.
+# A switch that is stuck is replaced by a reset. What it has transferred may be the only data, so that is kept.
 replaced() {
     start
     make_files 1M
@@ -288,7 +288,7 @@ postgres() {
     sql() { client psql -Atc "$1"; }
     soon sql 'create table numbered (n int primary key)'
     client pgbench -i -I dtGvp -s "${SCALE:-68}" 2>log/init
-    # Both clients also end if the story fails, because its folder is removed.
+    # Both clients also end if the test script fails, because its directory is removed.
     touch log/go
     while test -e log/go; do client pgbench -n -c 2 -T 5 || sleep 0.2; done 2>/dev/null 8>&- 9<&- &
     for ((n = 1; ; n++)); do

@@ -93,7 +93,7 @@ room() {
         'head -c 36000000 /dev/urandom >/data/noise; ln -s /etc /data/link; touch /data/done; exec sleep 9999'
     soon inside worker1 test -e "$HOSTS/worker1/data/volumes/data/_data/done"
     soon is true volume '{{.Materialized}}'
-    refused 'no room for a temporary copy' back_up
+    refused 'not enough disk space for a temporary copy' back_up
     soon is '' scratch worker1
     back_up --max-pause 0
     is 0 volume '{{.LastBackup.PauseMs}}'

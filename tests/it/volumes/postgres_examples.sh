@@ -10,7 +10,7 @@ conditions() { shoal status --all || true; }
 # `image NAME…` makes stand-ins for official images from this machine's programs.
 image() { CLIENT=$SHOAL SHOAL_HOST=$DOCKER_HOST sh "$examples/compose/images.sh" "$@" 8>&- 9<&-; }
 
-# The mistake of mounting the directory above the image's VOLUME is named, and mended without a loss.
+# The mistake of mounting the directory above the image's VOLUME is reported, and fixed without data loss.
 # shellcheck disable=SC2016 # The backticks in single quotes are plain text.
 wrong_path() {
     on worker1 image postgres:17
@@ -63,7 +63,7 @@ plain() {
     shoal volume restore pg_data
     soon is 1000 sql pg_db 'select count(*) from orders'
 
-    # The rehearsal finds a table that the disk has damaged.
+    # The restore test finds a table that the disk has damaged.
     sql pg_db checkpoint
     local file
     file=$(sql pg_db "select pg_relation_filepath('orders')")
@@ -94,6 +94,40 @@ point_in_time() {
     shoal volume backup pg_archive
 }
 
+# "Restore one table" in docs/guides/postgresql.md. The shop's last backup has one order, and so has the shop afterwards.
+one_table() {
+    local started snapshot orders='select id, product_id from orders order by id'
+    started=$(sql shop_db 'select pg_postmaster_start_time()')
+    snapshot=$(volume shop_data '{{.LastBackup.Snapshot}}')
+    sql shop_db 'delete from orders; insert into orders (product_id, price) values (2, 1); update products set price = 0'
+
+    shoal volume restore shop_data --snapshot "$snapshot" --as shop-check
+    shoal svc create --name shop-check --user postgres --readiness 'cmd:pg_isready -q' \
+        --mount source=shop-check,target=/var/lib/postgresql/data postgres:17
+    has ' 1' shoal svc exec shop-check psql -c 'select count(*) from orders'
+
+    # The deleted row returns, the newer row stays, and the sequence does not go back.
+    shoal svc exec shop-check psql -c 'copy orders to stdout' >orders.copy
+    has 'INSERT 0 1' shoal svc exec -i shop_db psql -v ON_ERROR_STOP=1 --single-transaction \
+        -c 'create temporary table restored (like orders)' \
+        -c 'copy restored from stdin' \
+        -c 'insert into orders overriding system value select * from restored on conflict do nothing' <orders.copy
+    is '1|1 2|2 3|3' sql shop_db "insert into orders (product_id, price) values (3, 1); $orders"
+
+    # The whole table returns, whether it still exists or was dropped.
+    shoal svc exec shop-check pg_dump --clean --if-exists --table orders >orders.sql
+    shoal svc exec -i shop_db psql -v ON_ERROR_STOP=1 --single-transaction -f - <orders.sql
+    is '1|1' sql shop_db "$orders; drop table orders"
+    shoal svc exec -i shop_db psql -v ON_ERROR_STOP=1 --single-transaction -f - <orders.sql
+    shoal svc exec shop_db psql -c 'analyze orders'
+    is '1|1' sql shop_db "$orders"
+
+    # The other table has kept its change, and the database has not restarted.
+    is "0.00|$started" sql shop_db 'select max(price), pg_postmaster_start_time() from products'
+    shoal svc rm shop-check
+    soon shoal volume rm shop-check
+}
+
 # The Compose file on the README's first screen, with the code of examples/shop beside it.
 readme() {
     image python:3.13-slim postgres:17
@@ -107,13 +141,13 @@ readme() {
     refused 'set it in .env' shoal deploy -c shop/compose.yaml
     echo DB_PASSWORD=for-the-database >shop/.env
     lacks WARNING shoal deploy --plan --ignore-existing-data -c shop/compose.yaml
-    # No bucket can be reached from here, so a folder takes its place.
+    # No bucket can be reached from here, so a directory takes its place.
     echo "volumes: {data: {x-backup: {to: $PWD/readme-repository}}}" >folder.yaml
     # This file has no migration, so the shop lacks its tables until one is run by hand.
     refused 'responds with status 500' shoal deploy -c shop/compose.yaml -c folder.yaml
     lacks for-the-database shoal svc inspect shop_web shop_db
     is /app/.env.example shoal svc exec shop_web find /app -name '.env*'
-    # The backup that the cluster makes by itself is of a database that works.
+    # The backup that the cluster makes automatically is of a database that works.
     soon is made volume shop_data '{{with .LastBackup}}made{{end}}'
     shoal volume restore shop_data
     soon shoal svc exec shop_web python migrate.py
@@ -125,6 +159,7 @@ readme() {
     soon shoal volume backup shop_data
     # The commands of docs/guides/postgresql.md name no user.
     has 'COPY public.orders' shoal svc exec shop_db pg_dump
+    one_table
     shoal svc exec shop_db psql -c 'delete from orders'
     shoal volume restore shop_data
     soon has 'Orders so far: 1<' "${visit[@]}" https://shop.example.com

@@ -17,6 +17,6 @@ for round in 1 2 3 4 5; do
     in_both "echo lost >cached$round"
     host reboot manager1
     soon is 'kept kept' in_both "cat synced$round"
-    if is '' in_both "test ! -e cached$round || cat cached$round"; then exit 0; fi
+    if (is '' in_both "test ! -e cached$round || cat cached$round"); then exit 0; fi
 done
 false

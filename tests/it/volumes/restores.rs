@@ -1,4 +1,4 @@
-//! Getting data back from backups. The script is `restores.sh`.
+//! Restoring data from backups. The script is `restores.sh`.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;
@@ -18,7 +18,7 @@ mod ci {
     }
 
     #[test]
-    fn root_the_volumes_of_a_task_are_restored_as_of_one_instant_on_a_node_with_restic() {
+    fn root_the_volumes_of_a_task_are_restored_crash_consistent_on_a_node_with_restic() {
         story(2, "groups");
     }
 
@@ -33,7 +33,7 @@ mod ci {
     }
 
     #[test]
-    fn root_a_rehearsal_proves_a_backup_on_spare_volumes_and_leaves_nothing() {
+    fn root_a_restore_test_proves_a_backup_on_spare_volumes_and_leaves_nothing() {
         story(2, "rehearsals");
     }
 }

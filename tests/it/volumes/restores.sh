@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Which backup a restore takes, the volumes of a task together, single files, and rehearsals.
+# Which backup a restore takes, the volumes of a task together, single files, and restore tests.
 . "$(dirname "$0")/../harness/story.sh"
 
 export RESTIC_PASSWORD=for-volumes RESTIC_REPOSITORY=$PWD/repository
@@ -62,7 +62,7 @@ choice() {
     is second shoal volume fetch db mark --prefer newest
 
     # The last backup is now of data that was rejected.
-    has 'has the data that the restore of' shoal volume restore db --prefer known
+    has 'contains the data that was replaced by the restore' shoal volume restore db --prefer known
 
     # A volume that a restore has made knows where it came from.
     is first shoal volume fetch copy /mark --prefer known
@@ -102,7 +102,7 @@ groups() {
     shoal volume update --apart dumps
     mark alone data wal
     shoal volume backup data --to "$RESTIC_REPOSITORY"
-    refused '`wal` has no backup of the same instant' shoal volume restore data
+    refused '`wal` has no backup from the same instant' shoal volume restore data
     refused --force shoal volume restore data
     shoal volume restore data --as copy
     refused 'a service uses it' shoal volume restore data --as dumps
@@ -267,7 +267,7 @@ STACK
     script -qec "$SHOAL --host $DOCKER_HOST stack deploy -c shop.yaml shop" /dev/null <<<empty
     first_backup
     is 'new new' marks shop_data shop_wal
-    lacks 'has begun empty' shoal status
+    lacks 'was created empty' shoal status
 
     # The cluster goes on without the client, and the command can be repeated.
     lose_all
@@ -281,10 +281,10 @@ STACK
     mv "$RESTIC_REPOSITORY" away
     deploy --detach
     mv -T away "$RESTIC_REPOSITORY"
-    soon refused 'has begun empty' shoal status
+    soon refused 'was created empty' shoal status
     settled shop_data shop_wal
     shoal volume restore shop_data --snapshot "$good"
-    soon lacks 'has begun empty' shoal status
+    soon lacks 'was created empty' shoal status
 
     # A rollback and Docker's client look too, here for a volume that was removed.
     sed -i 's|, "wal:/wal"||; /^  wal:/d' shop.yaml
@@ -329,23 +329,23 @@ rehearsals() {
     # A proof holds for one password.
     echo RESTIC_PASSWORD=other | shoal secret update backup -
     is '' volume data '{{with .LastRehearsal}}{{.ID}}{{end}}'
-    soon has 'rehearsal failed' shoal volume ls --cluster -f name=data
+    soon has 'restore test failed' shoal volume ls --cluster -f name=data
     echo RESTIC_PASSWORD=$RESTIC_PASSWORD | shoal secret update backup -
     soon has verified shoal volume ls --cluster -f name=data
 
     # Another node is preferred, unless it can't read the repository.
     shoal node update --label-add may=yes worker2
-    has 'on worker2 and has passed' shoal volume verify data
+    has 'on worker2 and passed the restore test' shoal volume verify data
     inside worker2 mount -t tmpfs tmpfs "$RESTIC_REPOSITORY"
-    has 'on worker1 and has passed' shoal volume verify data
+    has 'on worker1 and passed the restore test' shoal volume verify data
     inside worker2 umount "$RESTIC_REPOSITORY"
 
     mark bad wal
     shoal volume backup data
     settled data wal
     refused 'exit code 1' shoal volume verify data
-    soon refused 'rehearsal of a backup of volume `data`' shoal status
-    has 'rehearsal failed' shoal volume ls --cluster -f name=data
+    soon refused 'restore test of volume `data`' shoal status
+    has 'restore test failed' shoal volume ls --cluster -f name=data
 
     # A crash of the daemon leaves the container running, and the next daemon removes it.
     shoal volume backup -d data --verify 'sleep 9999'
@@ -366,14 +366,14 @@ rehearsals() {
     shoal volume backup -d data --verify ''
     soon is '' leftovers worker2
 
-    # A node without room passes it on.
+    # A node without enough free disk space leaves it to another node.
     host shrink worker2
     head -c 64M /dev/zero >"$(data data)/large"
     shoal volume backup data --verify 'test -s /data/large' --verify-every 0
-    has 'on worker1 and has passed' shoal volume verify data
+    has 'on worker1 and passed the restore test' shoal volume verify data
     is "$task" shoal svc ps -q db
 
-    # While the service has no task, a rehearsal that is due waits for one.
+    # While the service has no task, a restore test that is due waits for one.
     docker service scale -d db=0
     soon is '' shoal svc ps -q db
     shoal volume backup data --verify true --verify-every 1s

@@ -1,10 +1,10 @@
-//! Volumes that keep a slot where its data is.
+//! Volumes that pin a slot to the node with its data.
 
 use crate::harness::{TestCluster, eventually, script, with_cluster, with_disks};
 use std::time::Duration;
 
 #[test]
-fn root_a_drain_moves_the_volumes_of_a_stack_and_wrong_commands_name_the_way_out() {
+fn root_a_drain_moves_the_volumes_of_a_stack_and_wrong_commands_suggest_a_fix() {
     with_cluster(1, 1, async |test| {
         crate::harness::story::tell(test, "volumes/volume_commands", &[]).await
     });
@@ -91,12 +91,12 @@ mod ci {
     }
 
     #[test]
-    fn root_a_move_fails_cleanly_at_a_full_target_and_leaves_a_full_holder() {
+    fn root_a_move_fails_cleanly_at_a_full_target_and_leaves_a_full_primary_node() {
         moves(1, "disks");
     }
 
     #[test]
-    fn root_the_data_of_a_switch_that_a_reset_has_replaced_is_set_aside() {
+    fn root_the_data_of_a_switch_that_a_reset_has_replaced_is_retained() {
         moves_on_disks(1, "replaced");
     }
 
@@ -113,10 +113,10 @@ mod ci {
         with_cluster(1, 2, async |test| {
             let home = create(test).await;
             test.cluster_mut().host_mut(&home).unwrap().kill().await.unwrap();
-            eventually("the reason and the way out are told", async || {
+            eventually("the reason and the fix are reported", async || {
                 let text = test.shoal("manager1", "svc explain db").await;
                 let is_shown = text
-                    .contains(&format!("node `{home}` is down, and has its volume `data`"))
+                    .contains(&format!("node `{home}` is down, and stores its volume `data`"))
                     && text.matches("shoal volume reset data").count() == 1;
                 if is_shown { Ok(()) } else { Err(text) }
             })

@@ -5,7 +5,7 @@ use crate::harness::{TestCluster, with_cluster, with_disks, within};
 use std::time::Duration;
 
 #[test]
-fn root_a_volume_fails_over_on_the_operators_word_and_its_old_data_is_kept_aside() {
+fn root_a_volume_fails_over_on_request_and_its_old_data_is_retained() {
     story(1, 2, "by_hand");
 }
 
@@ -38,7 +38,7 @@ mod ci {
     use super::*;
 
     #[test]
-    fn root_a_volume_fails_over_by_itself_and_never_has_two_writers() {
+    fn root_a_volume_fails_over_automatically_and_never_has_two_writers() {
         story(1, 3, "cut_cable");
     }
 
@@ -53,7 +53,7 @@ mod ci {
     }
 
     #[test]
-    fn root_a_node_without_room_or_with_a_damaged_image_never_has_an_empty_volume() {
+    fn root_a_node_without_space_or_with_a_damaged_image_never_has_an_empty_volume() {
         story(1, 2, "full_disk damaged_image");
     }
 
@@ -63,8 +63,8 @@ mod ci {
     }
 
     #[test]
-    fn root_a_holder_that_is_put_back_never_overwrites_its_newer_standby() {
-        with_cluster(1, 1, async |test| play(test, "volumes/put_back", &[]).await);
+    fn root_a_primary_node_that_is_reverted_never_overwrites_its_newer_standby() {
+        with_cluster(1, 1, async |test| play(test, "volumes/reverted_disks", &[]).await);
     }
 
     #[test]
@@ -77,7 +77,7 @@ mod long {
     use super::*;
 
     #[test]
-    fn root_copies_are_quiet_when_idle_keep_their_bandwidth_and_leave_the_task_its_room() {
+    fn root_copies_are_quiet_when_idle_keep_their_bandwidth_and_leave_the_task_its_space() {
         story(1, 3, "idle dead_standby bandwidth room");
     }
 

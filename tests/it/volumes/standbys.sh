@@ -19,7 +19,7 @@ copied() {
     local node since wanted
     since=$(now)
     wanted=${*:-$(standbys)}
-    for node in $wanted; do soon is_newer "$node" "$since" || { problems >&2; false; }; done
+    for node in $wanted; do (soon is_newer "$node" "$since") || fail "$(problems)"; done
 }
 in_task() { on "$(holder)" within db "$@"; }
 data_root() { echo "$HOSTS/$1"/data; }
@@ -74,7 +74,7 @@ has_rows_until() {
 }
 # Standbys that can't keep up skip different snapshots. This gives them one in common.
 settle() { touch out/.idle; copied; copied; }
-# Powers the holder off, and goes on with the copy on that standby.
+# Powers the primary node off, and continues with the copy on that standby.
 fail_over() {
     old=$(holder)
     power_off "$old"; next_epoch; rm -f out/.idle
@@ -119,7 +119,7 @@ by_hand() {
     is kept on "$old" docker run --rm --network none -v data:/data:ro busybox cat /data/file
 }
 
-# A cluster that was restored from an older state may take a standby for the holder.
+# A cluster that was restored from an older state may take a standby for the primary node.
 unasked_copy() {
     start
     local holder
@@ -128,7 +128,7 @@ unasked_copy() {
     copy=$(data_root "$holder")/copies/$(volume '{{.ID}}')
     inside "$holder" mkdir -p "$copy"
     host crash "$holder"
-    soon grep -q 'does not know this standby copy' "$HOSTS/$holder"/daemon.log
+    soon grep -q 'incomplete and unknown to the cluster' "$HOSTS/$holder"/daemon.log
     inside "$holder" rmdir "$copy"
 }
 
@@ -146,7 +146,7 @@ machine_rm() {
     shoal volume failover data --node-is-off
     host reboot "$old"
     soon has data.aside-2 volume '{{range .Former}}{{.Name}}{{end}}'
-    refused 'earlier data set aside' shoal machine rm --purge "$old"
+    refused 'earlier data in a retained volume' shoal machine rm --purge "$old"
 }
 
 # Goes on from `machine_rm`. Without copies there is no failover, so a reboot needs no manager.
@@ -188,7 +188,7 @@ rotten_copy() {
     power_off "$standby"
     image=$(echo "$(data_root "$standby")"/copies/*/*/btrfs.img)
     flip_needle "$image"
-    # While the holder can't send a new copy, the damaged one stays, and whoever wants it is warned.
+    # While the primary node can't send a new copy, the damaged one stays, and whoever wants it is warned.
     docker node update --availability pause "$standby"
     host unplug "$(holder)"
     host reboot "$standby"
@@ -233,7 +233,7 @@ lost_data() {
     host reboot "$old"
     soon has 'has lost the data' shoal volume inspect --cluster data
     docker node update --availability active "$(one_line "$(standbys)")"
-    soon has 'go on with its standby copy' status
+    soon has 'fail over to its standby copy' status
     shoal volume failover data
     soon has needle-in-table in_task tail -n 1 /data/old/table
     soon lacks 'is missing on' status
@@ -278,7 +278,7 @@ cut_cable() {
         holds "$cut < $last && $last < $first"
         echo "serving again $(awk "BEGIN { print $first - $last }") s after the fence stopped the task" >&2
 
-        # Cut off and rebooted, it still believes that it is the holder.
+        # Cut off and rebooted, it still believes that it is the primary node.
         power_off "$old"; host reboot "$old"
         refused 'no manager has confirmed' on "$old" docker run --rm --network none -v data:/data:ro busybox true
         host plug "$old"
@@ -410,7 +410,7 @@ faults() {
         shoal volume failover -d data --node "$target" --node-is-off
         strike $fault "$target"
         # A failover whose target was away may have been given up.
-        soon eval 'is $target holder || { shoal volume failover -d data --node $target --node-is-off; false; }'
+        soon eval '(is $target holder) || { shoal volume failover -d data --node $target --node-is-off; false; }'
         has_rows_until "$stated"
         soon in_task sha256sum -c /data/sum
         host reboot "$old"
@@ -488,7 +488,7 @@ native() {
     for node in worker1 worker2 worker3; do soon is '' inside $node btrfs subvolume list "$(data_root $node)"; done
 }
 
-# The holder's `btrfs send` is replaced by a program that prints the attack which the file `attack` names.
+# The primary node's `btrfs send` is replaced by a program that prints the attack which the file `attack` names.
 hostile() {
     start
     shoal volume update data --copies 1 --copy-every 200ms

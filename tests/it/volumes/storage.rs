@@ -1,4 +1,4 @@
-//! Volumes with snapshots, and the room in their images. The script is `storage.sh`.
+//! Volumes with snapshots, and the free space in their images. The script is `storage.sh`.
 
 use crate::harness::story::tell;
 use crate::harness::{with_cluster, with_disks};
@@ -12,7 +12,7 @@ mod ci {
     }
 
     #[test]
-    fn root_an_image_grows_under_its_task_where_the_disk_has_room_and_is_a_condition_elsewhere() {
+    fn root_an_image_grows_under_its_task_where_the_disk_has_space_and_is_a_condition_elsewhere() {
         with_disks(1, 1, async |test| tell(test, "volumes/storage growth", &[]).await);
     }
 

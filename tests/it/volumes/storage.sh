@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Volumes with snapshots, and the room in their images. The arguments name the parts to play.
+# Volumes with snapshots, and the free space in their images. The arguments name the parts to run.
 . "${0%/*}/../harness/story.sh"
 
 holder() { volume "$1" '{{.Node}}'; }
@@ -69,9 +69,9 @@ growth() {
     soon has "its image on \`$standby\` must grow by 280 MiB" conditions
     host clear "$standby"
     soon is '576 576' sizes
-    soon eval '! has "short of room" conditions'
+    soon eval '! (has "low on space" conditions)'
 
-    # Files beyond the size get no more room.
+    # Files beyond the size get no more space.
     soon in_data data 'sync -f .; fallocate -l 530m ballast'
     soon has 'is nearly full' shoal volume ls --cluster
     is '576 576' sizes

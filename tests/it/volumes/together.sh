@@ -38,7 +38,7 @@ END
     refused 'beside `shop_scan`' shoal stack deploy --resolve-image never -c second.yaml second
     sed -i 's|target: /scans|&, x-one-writer: false|' second.yaml
     shoal stack deploy --plan --resolve-image never -c second.yaml second
-    refused "can't take all" update --constraint-add node.role==manager shop_db
+    refused "can't run them all" update --constraint-add node.role==manager shop_db
     refused 'node `manager1`' shoal volume move shop_rows manager1
     shoal stack rm shop
 }
@@ -96,7 +96,7 @@ END
     deploy
     has 'no longer behaves as under Compose' docker stack deploy --resolve-image never -c compose.yaml old
     sed -i 's/x-dialect: compose/x-dialect: swarm/' compose.yaml
-    refused 'has the dialect `compose`' deploy
+    refused "uses Compose's defaults" deploy
 }
 
 for part in "$@"; do $part; done

@@ -1,4 +1,4 @@
-//! The certificates of web sites: the local authority, signing requests for public ones, and
+//! The certificates of web sites: the local CA, signing requests for public ones, and
 //! reading what others issued.
 
 use super::{Authority, CaError, Issuer, critical, extension, period};
@@ -11,8 +11,8 @@ use der::{Decode, Encode};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use shoal_model::certificate::{CertificateSource, Issued, PRIVATE_DOMAINS, Temporary};
 use shoal_model::cluster::{Redacted, RootCa};
+use shoal_model::ingress::certificate::{CertificateSource, Issued, PRIVATE_DOMAINS, Temporary};
 use shoal_model::{ClusterId, Timestamp};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -140,7 +140,7 @@ impl Site {
     }
 }
 
-/// The issuer's key identifier and the serial number, by which an authority knows a certificate
+/// The issuer's key identifier and the serial number, by which a CA identifies a certificate
 /// (RFC 9773).
 pub fn renewal_id(issued: &Issued) -> Option<(Vec<u8>, Vec<u8>)> {
     let leaf = Certificate::from_der(issued.chain_der.first()?).ok()?.tbs_certificate;
@@ -167,7 +167,7 @@ pub fn signing_request(key_der: &[u8], host: &str) -> Result<Vec<u8>, X509Error>
     Ok(CertReq { info, algorithm: SIGNATURE_ALGORITHM, signature }.to_der()?)
 }
 
-/// Makes the root of a local authority. Whoever trusts it trusts it for private names only, even if
+/// Makes the root of a local CA. Whoever trusts it trusts it for private names only, even if
 /// its key is stolen.
 pub fn local_root(cluster_id: ClusterId, now: Timestamp) -> Result<RootCa, X509Error> {
     let key = KeyPair::generate()?;
@@ -189,7 +189,8 @@ pub fn local_root(cluster_id: ClusterId, now: Timestamp) -> Result<RootCa, X509E
     self_signed_root(key, name, extensions, now)
 }
 
-/// Makes the root of the access port. Strangers see it, so it does not name the cluster.
+/// Makes the root of the access port. Unauthenticated clients see it, so it does not name the
+/// cluster.
 pub fn port_root(now: Timestamp) -> Result<RootCa, X509Error> {
     let name = x509::name(&[(CN, "Shoal access port")])?;
     let extensions = vec![
@@ -261,7 +262,7 @@ pub fn temporary(host: &str, now: Timestamp) -> Result<Temporary, X509Error> {
 }
 
 /// Makes a new key and its certificate, for a person's login. The cluster knows the certificate by
-/// its digest, and decides by itself how long it counts.
+/// its digest, and alone decides how long it is accepted.
 pub fn client_certificate(now: Timestamp) -> Result<Temporary, X509Error> {
     let extensions = vec![
         critical(&BasicConstraints { ca: false, path_len_constraint: None })?,

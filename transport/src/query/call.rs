@@ -1,10 +1,10 @@
-//! The frames of one question, at both ends.
+//! The frames of one query, at both ends.
 
 use crate::pool::InUse;
 use crate::stream::{ReadHalf, Refused, RpcSender, RpcStream, StreamError, WriteHalf};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use shoal_model::error::{chain, printable};
-use shoal_model::query::NodeQuery;
+use shoal_model::primitives::error::{chain, printable};
+use shoal_model::rpc::query::NodeQuery;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_spawn::semaphores::Permit;
 

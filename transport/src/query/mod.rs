@@ -1,10 +1,10 @@
-//! Asks nodes a [`NodeQuery`](shoal_model::query::NodeQuery). This is the only way from a manager
-//! to a bulk port with a question, both for the manager's loops and for the API.
+//! Sends nodes a [`NodeQuery`](shoal_model::rpc::query::NodeQuery). Every query from a manager to a
+//! bulk port goes through this module, from the manager's loops as well as from the API.
 //!
-//! * [`Nodes`] sends the question, keeps its deadline, and lets it check the answer.
+//! * [`Nodes`] sends the query, enforces its deadline, and lets it check the answer.
 //! * [`Directory`] says where a node is and whether it is down. The manager implements it from its
-//!   own copy of the store, so a question needs no quorum.
-//! * [`OwnNode`] answers the questions to this node without the network, also outside of a cluster.
+//!   own copy of the store, so a query needs no quorum.
+//! * [`OwnNode`] answers the queries to this node without the network, also outside of a cluster.
 //! * [`CallShare`] bounds the calls that are open for one user.
 
 mod call;

@@ -1,12 +1,12 @@
-//! Brings a question to a node, and keeps its deadline.
+//! Sends a query to a node, and enforces its deadline.
 
 use super::call::{Call, broken, checked, unavailable};
 use super::shares::CallShare;
 use crate::rpc::{Connector, Expect};
 use crate::stream::{RpcStream, StreamError};
 use futures_util::future::{self, BoxFuture};
-use shoal_model::error::chain;
-use shoal_model::query::NodeQuery;
+use shoal_model::primitives::error::chain;
+use shoal_model::rpc::query::NodeQuery;
 use shoal_model::rpc::{Method, RpcError};
 use shoal_model::{Node, NodeId};
 use shoal_spawn::AbortOnDropHandle;

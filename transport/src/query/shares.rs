@@ -1,7 +1,7 @@
-//! Keeps users who are no admins from holding all the calls that a manager can have to a node.
+//! Quotas that keep non-admin users from using up the concurrent calls from a manager to a node.
 //!
-//! A node takes 256 ordinary calls of each manager, and 128 tunnels of all managers together. The
-//! leader's own questions and those of admins need some of them.
+//! A node accepts 256 ordinary calls from each manager, and 128 tunnels from all managers together.
+//! The leader's own queries and those of admins need some of them.
 
 use shoal_model::NodeId;
 use shoal_model::rpc::{ErrorCode, RpcError};

@@ -1,4 +1,4 @@
-//! Questions to scripted nodes, on a paused clock.
+//! Queries to scripted nodes, on a paused clock.
 
 use super::nodes::pipe;
 use super::{Directory, Location, Nodes, OtherNodes, OwnNode, answer};
@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use shoal_model::NodeId;
-use shoal_model::query::NodeQuery;
+use shoal_model::rpc::query::NodeQuery;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -57,7 +57,7 @@ async fn a_node_that_the_store_no_longer_admits_is_refused() {
 }
 
 #[tokio::test]
-async fn a_request_is_judged_when_it_arrives_and_lost_rights_end_the_connection() {
+async fn a_request_is_evaluated_when_it_arrives_and_lost_rights_end_the_connection() {
     let manager = Manager::start();
     let caller = client(Some(manager.cluster.identity(20, NodeRole::Manager)));
     let open = |method| caller.open(manager.addr, Expect::AnyManager, method);
@@ -105,7 +105,7 @@ async fn a_heartbeat_passes_the_long_messages_of_its_worker() {
         ask(&caller, manager.addr, Method::ProlongLease).await.unwrap();
         let stream = caller.open(manager.addr, Expect::AnyManager, Method::VolumeFeed).await;
         let (read, mut write) = stream.unwrap().into_bytes().await.unwrap();
-        // One write takes all the room that the windows give it.
+        // One write uses up the flow control windows.
         assert!(write.write(&message).await.unwrap() < message.len());
         uploads.push((read, write));
     }

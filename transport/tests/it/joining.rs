@@ -4,7 +4,7 @@ use crate::fixture::{Cluster, DEADLINE, Manager, client};
 use quinn::crypto::rustls::QuicClientConfig;
 use rustls_pki_types::pem::PemObject;
 use shoal_model::NodeRole;
-use shoal_model::node::Availability;
+use shoal_model::cluster::node::Availability;
 use shoal_model::rpc::Method;
 use shoal_transport::files::{FilesError, IdentityFiles};
 use shoal_transport::join::{JoinError, readmit, renew};
@@ -181,8 +181,8 @@ async fn silent_peers_without_a_certificate_keep_no_machine_from_joining() {
 
 #[test]
 fn identity_files_survive_a_restart_and_tell_of_damage() {
-    let folder = tempfile::tempdir().unwrap();
-    let files = IdentityFiles::new(folder.path().join("certs"));
+    let directory = tempfile::tempdir().unwrap();
+    let files = IdentityFiles::new(directory.path().join("certs"));
     assert!(files.load().unwrap().is_none());
     let key = files.load_or_make_key().unwrap();
     let cluster = Cluster::new(1);
@@ -193,7 +193,7 @@ fn identity_files_survive_a_restart_and_tell_of_damage() {
     assert_eq!(loaded.key().derive_secret("a"), key.derive_secret("a"), "secrets survive");
     assert_ne!(key.derive_secret("a"), key.derive_secret("b"));
 
-    let path = folder.path().join("certs/node.crt");
+    let path = directory.path().join("certs/node.crt");
     let text = std::fs::read_to_string(&path).unwrap();
     assert_eq!(rustls_pki_types::CertificateDer::pem_slice_iter(text.as_bytes()).count(), 2);
     std::fs::write(&path, &text[..text.len() / 2]).unwrap();

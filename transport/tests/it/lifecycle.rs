@@ -315,11 +315,11 @@ fn renewal_is_due_at_half_to_four_fifths_of_life() {
 
 #[tokio::test]
 async fn the_renewal_loop_swaps_and_stores_what_it_gets() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let cluster = Arc::new(crate::fixture::Cluster::new(1));
     let old = cluster.identity(20, NodeRole::Worker);
     let identity = IdentityHandle::new(Some(old.clone()));
-    let files = IdentityFiles::new(folder.path());
+    let files = IdentityFiles::new(directory.path());
     let handle = RenewalHandle::new();
     let context = RenewalContext {
         identity: identity.clone(),
@@ -349,14 +349,14 @@ async fn the_renewal_loop_swaps_and_stores_what_it_gets() {
 
 #[tokio::test(start_paused = true)]
 async fn a_renewal_under_a_wrong_clock_does_not_put_off_the_next_one() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let cluster = crate::fixture::Cluster::new(1);
     let right = now();
     let identity = IdentityHandle::new(Some(cluster.identity(20, NodeRole::Worker)));
     let (clock, wall) = tokio::sync::watch::channel(right.plus(DEADLINE * 1_000_000));
     let context = RenewalContext {
         identity: identity.clone(),
-        files: IdentityFiles::new(folder.path()),
+        files: IdentityFiles::new(directory.path()),
         handle: RenewalHandle::new(),
         now: move || *wall.borrow(),
         random: || 0.5,

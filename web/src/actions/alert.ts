@@ -1,41 +1,42 @@
 // What can be done to the receivers of alerts, and to silences.
 
 import { request, v1, type V1 } from "../api/client";
-import { counted, sentence } from "../format";
+import { counted } from "../format";
+import { kindName } from "../state/conditions";
 import type { Action } from "../ui/action";
 
 const TYPES = {
-  "": "Find out from the address",
+  "": "Detect from the URL",
   slack: "Slack",
   discord: "Discord",
   ntfy: "ntfy",
   alertmanager: "Alertmanager",
-  webhook: "A webhook of my own",
-  heartbeat: "A heartbeat, for a service that notices when it stops",
+  webhook: "Generic webhook",
+  heartbeat: "Heartbeat (dead man's switch)",
 } satisfies Record<V1["ReceiverType"] | "", string>;
 
 const SEVERITIES = {
   "": "Warnings and critical problems",
   critical: "Only critical problems",
-  notice: "Everything, also notices",
+  notice: "Everything, including notices",
 };
 
 export const addReceiver: Action<"url" | "type" | "name" | "severity" | "cluster"> = {
   verb: "Add",
   object: "a receiver",
   needs: "admin",
-  text: "A receiver is told when a problem begins, gets worse and ends. It gets a test message at once.",
+  text: "A receiver is notified when a problem is raised, gets worse or is resolved. A test message is sent immediately.",
   fields: {
     url: {
-      label: "Address",
+      label: "URL",
       type: "password",
-      hint: "Such as `https://ntfy.sh/TOPIC`, or a webhook of Slack or Discord. It is never shown again.",
+      hint: "Such as `https://ntfy.sh/TOPIC`, or a Slack or Discord webhook. It is never shown again.",
     },
     type: { label: "Type", options: TYPES },
     name: { label: "Name", optional: true, hint: "The default is the name of the type." },
-    severity: { label: "What it is told", options: SEVERITIES },
+    severity: { label: "Severity", options: SEVERITIES },
     cluster: {
-      label: "What messages call this cluster",
+      label: "Cluster name in messages",
       optional: true,
       hint: "Such as `production`.",
     },
@@ -62,8 +63,8 @@ export const addReceiver: Action<"url" | "type" | "name" | "severity" | "cluster
     const warnings = await sendTest(added.Name).then(
       () => [],
       (error: Error) => [
-        `It has not taken the test message: ${error.message}`,
-        "If the address is wrong, remove the receiver and add it again.",
+        `The test message could not be delivered: ${error.message}`,
+        "If the URL is wrong, remove the receiver and add it again.",
       ],
     );
     const text = warnings.length ? `\`${added.Name}\` was added.` : tested(added.Name);
@@ -75,13 +76,13 @@ export const addReceiver: Action<"url" | "type" | "name" | "severity" | "cluster
 
 const sendTest = (name: string) => v1("post", "/receivers/{name}/test", { name });
 
-const tested = (name: string) => `\`${name}\` has taken a test message.`;
+const tested = (name: string) => `\`${name}\` accepted a test message.`;
 
 export const testReceiver = (name: string): Action => ({
   verb: "Test",
   object: name,
   needs: "admin",
-  text: "The leader sends it a test message, and waits for the answer.",
+  text: "The leader sends a test message to this receiver, and waits for the response.",
   command: () => ["alert", "test", name],
   run: () => sendTest(name).then(() => tested(name)),
 });
@@ -90,18 +91,17 @@ export const removeReceiver = (name: string): Action => ({
   verb: "Remove",
   object: name,
   needs: "admin",
-  text: "It gets no more alerts, and the messages that wait for it are dropped.",
+  text: "This receiver gets no more alerts, and its queued messages are dropped.",
   danger: true,
   command: () => ["alert", "rm", name],
-  run: () =>
-    v1("delete", "/receivers/{name}", { name }).then(() => `\`${name}\` gets no more alerts.`),
+  run: () => v1("delete", "/receivers/{name}", { name }).then(() => `\`${name}\` was removed.`),
 });
 
 type Silencing = Record<"subject" | "kind" | "hours" | "comment", string>;
 
 const HOW_LONG = {
   hours: { label: "Hours", type: "number", initial: "2" },
-  comment: { label: "Why, for your colleagues", optional: true },
+  comment: { label: "Comment", optional: true },
 } as const;
 
 const silenceCommand = ({ subject, kind, hours, comment }: Silencing) => [
@@ -117,7 +117,7 @@ async function addSilence({ subject, kind, hours, comment }: Silencing) {
   const about = { Kind: kind || null, Subject: subject || null };
   const body = { ...about, Seconds: 3600 * Number(hours), Comment: comment };
   await v1("post", "/silences", { body });
-  return `These alerts are held back for ${counted(Number(hours), "hour")}.`;
+  return `These alerts are silenced for ${counted(Number(hours), "hour")}.`;
 }
 
 /** Silences one condition. */
@@ -125,9 +125,9 @@ export function silence({ Kind, Subject }: V1["Condition"]): Action<"hours" | "c
   const about = { kind: Kind, subject: Subject.Name };
   return {
     verb: "Silence",
-    object: `“${sentence(Kind.replaceAll("_", " "))}” of ${Subject.Name}`,
+    object: `“${kindName(Kind)}” for ${Subject.Name}`,
     needs: "admin",
-    text: "No alert is sent for it meanwhile. It stays on this page.",
+    text: "No alerts are sent for this problem during the silence. It is still shown in the dashboard.",
     fields: HOW_LONG,
     command: (values) => silenceCommand({ ...about, ...values }),
     run: (values) => addSilence({ ...about, ...values }),
@@ -139,9 +139,9 @@ const EXPECTED_KINDS = {
   "": "All kinds",
   node_down: "A node is down",
   quorum_fragile: "A manager is missing",
-  replicas_missing: "A service lacks replicas",
-  route_unanswered: "A route gets no answer",
-  backup_late: "A backup is late",
+  replicas_missing: "A service is missing replicas",
+  route_unanswered: "A route is not responding",
+  backup_late: "A backup is overdue",
   job_failed: "A job has failed",
 };
 
@@ -150,12 +150,12 @@ export const silenceAhead: Action<keyof Silencing> = {
   verb: "Silence",
   object: "alerts",
   needs: "admin",
-  text: "A problem that is still there when the silence ends is sent then.",
+  text: "If a problem still exists when the silence ends, its alert is sent then.",
   fields: {
     subject: {
-      label: "About",
+      label: "Subject",
       optional: true,
-      hint: "The name of a node, stack, service, volume or host. `staging*` stands for all names that begin with `staging`. Leave it empty for everything.",
+      hint: "The name of a node, stack, service, volume or host. `staging*` matches all names that start with `staging`. Leave it empty to match everything.",
     },
     kind: { label: "Kind of problem", options: EXPECTED_KINDS },
     ...HOW_LONG,
@@ -168,7 +168,7 @@ export const endSilence = ({ ID, Subject }: V1["Silence"]): Action => ({
   verb: "End",
   object: `the silence of ${Subject ?? "everything"}`,
   needs: "admin",
-  text: "The problems that it has held back are sent, if they are still there.",
+  text: "Alerts are sent for any silenced problems that still exist.",
   command: () => ["alert", "unsilence", ID],
   run: () => request("DELETE", `/api/shoal/v1/silences/${ID}`).then(() => "The silence has ended."),
 });

@@ -1,4 +1,4 @@
-// Turns autoscaling and the following of a tag on and off.
+// Turns autoscaling and automatic image updates on and off.
 
 import type { Service } from "../api/docker";
 import type { Action } from "../ui/action";
@@ -17,10 +17,10 @@ const setting =
 export const autoscale = (service: Service): Action<"range"> => ({
   verb: "Autoscale",
   object: service.Spec.Name,
-  text: "The load chooses the number of replicas. It rises at once, and falls slowly.",
+  text: "The number of replicas is adjusted to the load. The service scales up immediately, and scales down slowly.",
   fields: {
     range: {
-      label: "Least and most replicas, or off",
+      label: "Minimum and maximum replicas (such as 2-10), or off",
       initial: service.Spec.Labels["shoal.autoscale"] ?? "2-10",
     },
   },
@@ -28,13 +28,13 @@ export const autoscale = (service: Service): Action<"range"> => ({
   ...editing<"range">(service, ({ range }) => setting("shoal.autoscale", range.trim())),
 });
 
-export const followImage = (service: Service): Action<"period"> => ({
-  verb: "Follow tag",
-  object: `of ${service.Spec.Name}`,
-  text: "Whatever is pushed to the image's tag is deployed, in a rolling update.",
+export const autoUpdateImage = (service: Service): Action<"period"> => ({
+  verb: "Auto-update",
+  object: `the image of ${service.Spec.Name}`,
+  text: "Whenever the image's tag points to a new image, that image is deployed in a rolling update.",
   fields: {
     period: {
-      label: "Time between two looks at the registry, or off",
+      label: "How often to check the registry (such as 5m), or off",
       initial: service.Spec.Labels["shoal.follow-image"] ?? "5m",
     },
   },

@@ -40,8 +40,8 @@ function repositoryFields(
   return {
     to: { label: "Repository", initial: old?.To, hint },
     secret: {
-      label: "Secret with its password and keys",
-      options: { "": "Make a new secret", ...Object.fromEntries(names.map((it) => [it, it])) },
+      label: "Secret with the repository's password and keys",
+      options: { "": "Create a new secret", ...Object.fromEntries(names.map((it) => [it, it])) },
       initial: old?.Secret ?? (isTaken ? usual : ""),
     },
     ...CREDENTIAL_FIELDS,
@@ -63,18 +63,18 @@ function timeFields(old: Settings | null): Record<string, Field> {
       label: "Schedule",
       initial: old ? (old.Schedule ?? "") : "@hourly",
       optional: true,
-      hint: "`@hourly`, `@daily`, `@every 90m`, or five fields of cron in UTC. If it is empty, backups are made only on request.",
+      hint: "`@hourly`, `@daily`, `@every 90m`, or a five-field cron expression in UTC. Leave it empty to back up only on demand.",
     },
     keep: {
       label: "Backups to keep",
       options: {
-        ...(present && { present: `As now: ${present}` }),
+        ...(present && { present: `Unchanged: ${present}` }),
         usual: retentionText(USUAL),
         all: "All of them",
-        chosen: "Choose the numbers",
+        chosen: "Custom",
       },
       initial: present ? "present" : old ? "all" : "usual",
-      hint: "After each backup, older ones that are not kept are deleted from the repository.",
+      hint: "After each backup, older backups outside this retention policy are deleted from the repository.",
     },
     ...Object.fromEntries(RETENTION_KEYS.map((key) => [key, count(key)])),
   };
@@ -115,13 +115,13 @@ function Consequences(props: { old: Settings | null; values: Values; owner?: str
     <>
       {isMoved && (
         <Note tone="warn">
-          The earlier backups stay in the former repository, and are no longer listed here. Keep its
-          address and its password for as long as you may need them.
+          The earlier backups stay in the previous repository, and are no longer listed here. Keep
+          its address and its password for as long as you may need them.
         </Note>
       )}
       {old && !isMoved && !values.secret && (
         <Note tone="warn">
-          The new secret must have the password that the repository has now. Shoal does not change a
+          The new secret must contain the repository's current password. Shoal does not change a
           repository's password.
         </Note>
       )}
@@ -137,20 +137,18 @@ const firstBackup = (outcome: Promise<Outcome[]>, warnings: string[] = []) =>
   outcome.then(
     (made) => joined(made, warnings),
     (error: Error) => {
-      throw new Error(
-        `The settings are stored, but no backup was made with them.\n${error.message}`,
-      );
+      throw new Error(`The settings were saved, but the backup failed.\n${error.message}`);
     },
   );
 
-const REPOSITORIES = "`s3:HOST/BUCKET/PATH`, `sftp:USER@HOST:/PATH`, or a folder";
+const REPOSITORIES = "`s3:HOST/BUCKET/PATH`, `sftp:USER@HOST:/PATH`, or a directory";
 
 export function setUpBackups(volume: Volume): Action<string> {
   const old = volume.Policy.Backup;
   // A deployer's secret must belong to the stack. An admin's stays out of the deployers' reach.
   const owner = hasRole("admin") ? null : volume.Stack;
   const makeSecret = secretMaker(owner);
-  const hint = `${REPOSITORIES} that all nodes mount. A folder on the volume's own node dies with that node.`;
+  const hint = `${REPOSITORIES} that all nodes mount. A directory on the volume's own node is lost if that node fails.`;
   const edited = (policy: V1["VolumePolicy"], values: Values) => ({
     ...policy,
     Backup: { ...policy.Backup, ...settings(values), Verify: values.verify?.trim() || null },
@@ -159,17 +157,17 @@ export function setUpBackups(volume: Volume): Action<string> {
     verb: old ? "Change" : "Set up",
     object: `the backups of ${volume.Name}`,
     needs: toChangeVolume(volume),
-    text: "Backups are encrypted, and go into a repository of restic. One is made now, to show that these settings work.",
+    text: "Backups are encrypted, and stored in a restic repository. A backup runs now to test these settings.",
     fields: {
       ...repositoryFields(old, owner ? `${owner}_backup` : "backup", hint),
       ...timeFields(old),
       verify: {
-        label: "Command that tests a restored backup",
+        label: "Restore test command",
         // A field of one line would drop the line breaks of a script.
         type: old?.Verify?.includes("\n") ? "lines" : undefined,
         initial: old?.Verify ?? "",
         optional: true,
-        hint: "With it, Shoal regularly restores the newest backup into a spare volume, and runs the command in the service's image. Look for data that must be there, as in `test -s /data/shop.db`.",
+        hint: "Shoal regularly restores the newest backup into a temporary volume, and runs this command in the service's image. Check for data that must exist, as in `test -s /data/shop.db`.",
       },
     },
     command: (values) => [
@@ -195,12 +193,12 @@ export function setUpBackups(volume: Volume): Action<string> {
 
 export function setUpClusterBackups(old: V1["ClusterBackupPolicy"] | null): Action<string> {
   const makeSecret = secretMaker(null);
-  const hint = `${REPOSITORIES} on the leader. It must differ from those of your volumes, and so must its password.`;
+  const hint = `${REPOSITORIES} on the leader. Use a different repository and password than for your volumes.`;
   return {
     verb: old ? "Change" : "Set up",
     object: `the backups of ${CLUSTER_STATE}`,
     needs: "admin",
-    text: "These backups hold your services, secrets and the keys to the whole cluster. Only their password protects them. One is made now, to show that these settings work.",
+    text: "These backups contain your services, your secrets and the cluster's keys, protected only by the repository's password. A backup runs now to test these settings.",
     fields: { ...repositoryFields(old, "cluster-backup", hint), ...timeFields(old) },
     command: (values) => ["swarm", "backup", ...flags(old, values)],
     preview: (values) => <Consequences old={old} values={values} />,
@@ -213,7 +211,7 @@ export function setUpClusterBackups(old: V1["ClusterBackupPolicy"] | null): Acti
   };
 }
 
-const ENDING = "No more backups are made. Those in the repository stay there.";
+const ENDING = "No new backups are created. Existing backups stay in the repository.";
 
 export const endBackups = (volume: Volume): Action => ({
   verb: "Turn off",

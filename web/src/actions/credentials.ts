@@ -15,8 +15,8 @@ const isFor = (scheme: string) => (values: Values) =>
 export const CREDENTIAL_FIELDS = {
   name: { label: "Name of the new secret", when: isNew },
   password: {
-    label: "Password of the repository",
-    hint: "This one is new and random. If the repository exists already, enter its password instead. Shoal never shows it again.",
+    label: "Repository password",
+    hint: "This password was randomly generated. If the repository already exists, enter its password instead. Shoal never shows it again.",
     when: isNew,
   },
   saved: {

@@ -9,9 +9,9 @@ type Identity = V1["Identity"];
 type GrantValues = Record<"role" | "stacks" | "hosts" | "ports", string>;
 
 const ROLES = {
-  viewer: "Viewer: sees state and logs",
-  deployer: "Deployer: changes and enters some stacks",
-  admin: "Admin: is root on every node",
+  viewer: "Viewer: can read state and logs",
+  deployer: "Deployer: can change selected stacks and open terminals in them",
+  admin: "Admin: has root access to every node",
 } satisfies Record<V1["GrantRole"], string>;
 
 const isDeployer = ({ role }: Record<string, string>) => role === "deployer";
@@ -21,19 +21,19 @@ const GRANT_FIELDS: Record<keyof GrantValues, Field> = {
   stacks: {
     label: "Stacks",
     when: ({ role }) => role !== "admin",
-    hint: "Such as `shop, blog`. `shop*` stands for all whose names begin with `shop`, and `*` for all.",
+    hint: "Such as `shop, blog`. `shop*` matches all stacks whose names start with `shop`, and `*` matches every stack.",
   },
   hosts: {
     label: "Host names",
     when: isDeployer,
     optional: true,
-    hint: "Those that a deployer's routes may use, such as `shop.example.com` or `*.example.com`.",
+    hint: "The host names that the deployer's routes may use, such as `shop.example.com` or `*.example.com`.",
   },
   ports: {
     label: "Ports",
     when: isDeployer,
     optional: true,
-    hint: "Those that a deployer may publish. Most need none.",
+    hint: "The ports that the deployer may publish. Usually none are needed.",
   },
 };
 
@@ -58,19 +58,19 @@ const secondsOf = (days: string) => (days ? 86_400 * Number(days) : null);
 async function makeInvitation(name: string, body: Partial<V1["NewInvitation"]>) {
   const { Link } = await v1("post", "/users/{name}/invitation", { name, body });
   return {
-    text: `Send this command to \`${name}\` in private. It logs one computer in, works for a day, and is not shown again. Tell them to run \`shoal ui --link\` afterwards, which prints a link that opens this dashboard.`,
+    text: `Send this command to \`${name}\` privately. It logs in one computer, is valid for a day, and is not shown again. Tell them to run \`shoal ui --link\` afterwards, which prints a link that opens this dashboard.`,
     value: `shoal user login ${Link}`,
   };
 }
 
 export const invite: Action<"name" | "days" | keyof GrantValues> = {
   verb: "Invite",
-  object: "a person",
+  object: "a user",
   needs: "admin",
   fields: {
     name: { label: "Name" },
     ...GRANT_FIELDS,
-    days: { label: "Days until all access ends", type: "number", optional: true },
+    days: { label: "Days until access expires", type: "number", optional: true },
   },
   command: (it) => [
     "user",
@@ -87,7 +87,7 @@ export const inviteAgain = ({ Name }: Identity): Action => ({
   verb: "Invite",
   object: `another computer of ${Name}`,
   needs: "admin",
-  text: "An earlier invitation that has not been used stops working.",
+  text: "Any earlier unused invitation becomes invalid.",
   command: () => ["user", "invite", Name],
   run: () => makeInvitation(Name, { Grants: [] }),
 });
@@ -132,7 +132,7 @@ export const grant = ({ Name }: Identity): Action<keyof GrantValues> => ({
 });
 
 const WHAT_STAYS =
-  "The users, tokens and grants that it has made as an admin stay. The audit log shows them.";
+  "Users, tokens and grants that this admin created are kept. The audit log lists them.";
 
 export function revoke({ Name }: Identity, held: V1["Grant"]): Action {
   // With host names or ports, only those would be taken.
@@ -141,7 +141,7 @@ export function revoke({ Name }: Identity, held: V1["Grant"]): Action {
     verb: "Revoke",
     object: `${describeGrant(held)} from ${Name}`,
     needs: "admin",
-    text: held.Role === "admin" ? WHAT_STAYS : "What it has deployed keeps running.",
+    text: held.Role === "admin" ? WHAT_STAYS : "Deployed services keep running.",
     danger: true,
     command: () => ["user", "revoke", ...grantFlags(whole), Name],
     async run() {
@@ -158,48 +158,48 @@ export function removeIdentity({ Name, Kind, Grants }: Identity): Action {
     verb: "Remove",
     object: Name,
     needs: "admin",
-    text: `All its logins and terminals end at once. ${isAdmin ? WHAT_STAYS : "What it has deployed keeps running."}`,
+    text: `All sessions and terminals of this user or token are closed immediately. ${isAdmin ? WHAT_STAYS : "Deployed services keep running."}`,
     danger: true,
     command: () => [Kind === "token" ? "token" : "user", "rm", Name],
     async run() {
       await v1("delete", route, { name: Name });
-      return `\`${Name}\` has no access any more.`;
+      return `\`${Name}\` no longer has access.`;
     },
   };
 }
 
 export const endLogin = ({ Name }: Identity, { ID, Kind, Device }: V1["Login"]): Action => ({
-  verb: "End",
+  verb: "Revoke",
   object: `the ${Kind} of ${Name}${Device ? ` on ${Device}` : ""}`,
   needs: "admin",
-  text: "Do this for a computer that was lost. The user and its roles stay.",
+  text: "Use this if a computer was lost, for example. The user and their roles are kept.",
   danger: true,
   command: () => ["user", "rm", `--login=${ID}`, Name],
   async run() {
     await v1("delete", "/users/{name}", { name: Name, query: { login: ID } });
-    return `That ${Kind} of \`${Name}\` no longer works.`;
+    return `That ${Kind} of \`${Name}\` was revoked.`;
   },
 });
 
 /** For a port that is open already, this changes its name. */
 export const openPort = (port: V1["AccessPort"]): Action<"name"> => ({
-  verb: port.Open ? "Name" : "Open",
+  verb: port.Open ? "Rename" : "Open",
   object: "the access port",
   needs: "admin",
-  text: "Every manager then serves the API and this dashboard over TLS, to those who have logged in.",
+  text: "Every manager then serves the API and this dashboard over TLS to authenticated users.",
   fields: {
     name: {
       label: "Host name",
       initial: port.Name ?? "",
       optional: !port.Open,
-      hint: "A name that leads to the managers, such as `shoal.example.com`. Browsers trust the port only under such a name.",
+      hint: "A DNS name that points to the managers, such as `shoal.example.com`. Browsers trust the port only under such a name.",
     },
   },
   command: ({ name }) => ["access", "open", name && `--name=${name}`],
   async run({ name }) {
     const report = await v1("post", "/access/open", { body: { Name: name || null } });
     const failures = report.Listeners.filter((it) => it.State !== "listening").map(
-      (it) => `\`${it.Node}\` does not listen: ${it.Error}`,
+      (it) => `\`${it.Node}\` is not listening: ${it.Error}`,
     );
     if (failures.length) throw new Error(failures.join("\n"));
     const firewalls = report.Listeners.flatMap((it) => it.Firewall);
@@ -212,7 +212,7 @@ export const closePort: Action = {
   verb: "Close",
   object: "the access port",
   needs: "admin",
-  text: "Only those who are root on a manager can then use the cluster. Users, tokens and logins are kept, and work again once you open the port.",
+  text: "The cluster can then be used only by root on a manager. Users, tokens and logins are kept, and work again once you open the port.",
   danger: true,
   command: () => ["access", "close"],
   run: () => v1("post", "/access/close").then(() => "The access port is closed."),

@@ -41,7 +41,7 @@ const setting =
       const { label, kind, measure, form, read } = AMOUNTS[flag];
       const amount = read(values[flag].trim() || "0");
       if (amount === undefined)
-        throw new Error(`${label}: \`${values[flag]}\` can't be read. Write ${form}.`);
+        throw new Error(`${label}: \`${values[flag]}\` is not valid. Enter ${form}.`);
       task.Resources ??= {};
       task.Resources[kind] = { ...task.Resources[kind], [measure]: amount };
     }
@@ -58,7 +58,7 @@ export function editLimits(service: Service): Action<Flag> {
   return {
     verb: "Change",
     object: `the limits of ${Name}`,
-    text: "These hold for each task, and an empty field sets none. A task is slowed down at its CPU limit, and killed above its memory limit. It starts only on a node that has its reservation free.",
+    text: "These apply to each task. Leave a field empty for no limit or reservation. A task is throttled at its CPU limit, and killed if it exceeds its memory limit. It is scheduled only on a node that can satisfy its reservations.",
     fields: Object.fromEntries(FLAGS.map((it) => [it, field(it)])) as Record<Flag, Field>,
     command: (values) => [
       ...["svc", "update"],

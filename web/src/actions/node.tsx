@@ -18,11 +18,11 @@ export const drain = (node: Node): Action<"force"> => ({
   verb: "Drain",
   object: nodeName(node.ID),
   needs: "admin",
-  text: "Its tasks move to other nodes, and it gets no new ones.",
+  text: "The node's tasks move to other nodes, and no new tasks are scheduled on it.",
   danger: true,
   fields: {
     force: {
-      label: "Stop tasks that have their data here, until it is activated",
+      label: "Also stop tasks whose volumes are on this node, until the node is activated again",
       type: "checkbox",
     },
   },
@@ -39,9 +39,9 @@ export const activate = (node: Node): Action => ({
   verb: "Activate",
   object: nodeName(node.ID),
   needs: "admin",
-  text: "It gets new tasks again.",
+  text: "New tasks can be scheduled on this node again.",
   command: () => ["node", "activate", nodeName(node.ID)],
-  run: () => change(node, "gets new tasks again", (spec) => (spec.Availability = "active")),
+  run: () => change(node, "is active again", (spec) => (spec.Availability = "active")),
 });
 
 export const addLabel = (node: Node): Action<"key" | "value"> => ({
@@ -58,7 +58,7 @@ export const removeLabel = (node: Node, key: string): Action => ({
   verb: "Remove",
   object: `the label ${key}`,
   needs: "admin",
-  text: "Tasks whose constraints need it leave this node.",
+  text: "Tasks whose placement constraints require this label are moved off this node.",
   danger: true,
   command: () => ["node", "update", `--label-rm=${key}`, nodeName(node.ID)],
   run: () => change(node, "no longer has that label", (spec) => delete spec.Labels[key]),
@@ -66,18 +66,21 @@ export const removeLabel = (node: Node, key: string): Action => ({
 
 async function pruned(name: string, body: object) {
   const { Kinds } = await v1("post", "/nodes/{name}/prune", { name, body });
-  return `This has freed ${bytes(Kinds.reduce((sum, it) => sum + it.FreedBytes, 0))}.`;
+  return `Freed ${bytes(Kinds.reduce((sum, it) => sum + it.FreedBytes, 0))}.`;
 }
 
 export const prune = (id: string): Action<"all" | "containers"> => ({
   verb: "Prune",
   object: id === "self" ? "this machine" : nodeName(id),
   needs: "admin",
-  text: "This removes the build cache, and unused images without a name. Volumes stay, and so does what a service needs.",
+  text: "This removes the build cache, and unused, untagged images. Volumes and anything that a service needs are kept.",
   danger: true,
   fields: {
-    all: { label: "Also unused images that have a name", type: "checkbox" },
-    containers: { label: "Also stopped containers, with their files and logs", type: "checkbox" },
+    all: { label: "Also remove unused tagged images", type: "checkbox" },
+    containers: {
+      label: "Also remove stopped containers, with their files and logs",
+      type: "checkbox",
+    },
   },
   command: ({ all, containers }) => [
     ...["node", "prune", all && "--all", containers && "--containers"],
@@ -90,7 +93,7 @@ export const pruneVolume = (id: string, volume: string): Action => ({
   verb: "Remove",
   object: `the volume ${volume}`,
   needs: "admin",
-  text: "Its data is deleted for good. The build cache and unused images without a name go too.",
+  text: "The volume's data is permanently deleted. The build cache and unused, untagged images are also removed.",
   danger: true,
   command: () => ["node", "prune", `--volume=${volume}`, nodeName(id)],
   run: () => pruned(id, { Volumes: [volume] }),

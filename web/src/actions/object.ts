@@ -5,9 +5,9 @@ import { sentence } from "../format";
 import type { Action } from "../ui/action";
 
 const LOSSES = {
-  container: "Its files and its log are deleted. Its named volumes stay.",
+  container: "Its files and its log are deleted. Its named volumes are kept.",
   image: "An image that was built here and never pushed can't be pulled again.",
-  volume: "Its data is deleted for good.",
+  volume: "The volume's data is permanently deleted.",
   network: "A network that is in use is not removed.",
   secret: "Its data can't be recovered. A secret that a service uses is not removed.",
   config: "Its data can't be recovered. A config that a service uses is not removed.",
@@ -50,6 +50,6 @@ export const renew = (host: string): Action => ({
   command: () => ["cert", "renew", host],
   async run() {
     await v1("post", "/certificates/{name}/renew", { name: host });
-    return `A new certificate for \`${host}\` is being ordered.`;
+    return `A new certificate for \`${host}\` is being requested.`;
   },
 });

@@ -8,10 +8,10 @@ import type { Action } from "../ui/action";
 const LOOK_MS = 300;
 
 const VOLUMES = {
-  exclusive: "Write to them, unless another task does",
-  "read-only": "Only read them",
-  none: "Leave them out",
-  shared: "Write to them beside the running tasks",
+  exclusive: "Read-write, unless another task writes to them",
+  "read-only": "Read-only",
+  none: "Don't mount them",
+  shared: "Read-write, shared with the running tasks",
 } satisfies Record<V1["VolumeAccess"], string>;
 
 /** A task that waits for a terminal to start it. */
@@ -31,9 +31,9 @@ export function runCommand(service: Service, onReady: (task: OneOff) => void): A
   ];
   return {
     verb: "Run",
-    object: `a command like a task of ${Name}`,
+    object: `a one-off command for ${Name}`,
     needs: toChange(stackOf(service)),
-    text: "The command runs in a new task with the service's image, variables, secrets and networks. That task gets no visitors. It is stopped if you leave this tab.",
+    text: "The command runs in a new task with the service's image, variables, secrets and networks. That task receives no traffic. It is stopped if you leave this tab.",
     fields: {
       command: { label: "Command", hint: "For example `python migrate.py`, or `sh` for a shell." },
       volumes: {
@@ -41,7 +41,7 @@ export function runCommand(service: Service, onReady: (task: OneOff) => void): A
         options: VOLUMES,
         when: () => !!TaskTemplate.ContainerSpec.Mounts?.length,
       },
-      direct: { label: "Skip the entrypoint of the image", type: "checkbox" },
+      direct: { label: "Skip the image's entrypoint", type: "checkbox" },
     },
     command: words,
     async run(values, report) {
@@ -55,7 +55,7 @@ export function runCommand(service: Service, onReady: (task: OneOff) => void): A
       };
       let task = await v1("post", "/services/{name}/one-offs", { name: service.ID, body });
       while (!task.ContainerID && !task.Error) {
-        report(task.IsPreparing ? "The node is getting the image." : "The task is being made.");
+        report(task.IsPreparing ? "Pulling the image." : "Creating the task.");
         await new Promise((resume) => setTimeout(resume, LOOK_MS));
         task = await v1("get", "/one-offs/{name}", { name: task.ID });
       }

@@ -23,20 +23,22 @@ export type Read<T> = () => Promise<T>;
 
 export const readVolume = (id: string) => () => v1("get", "/volumes/{name}", { name: id });
 
-/** Reads until `judge` returns something or throws. */
-export async function until<T, End>(read: Read<T>, judge: (now: T) => End | undefined) {
+/** Reads until `check` returns something or throws. */
+export async function until<T, End>(read: Read<T>, check: (now: T) => End | undefined) {
   let answeredMs = Date.now();
   const forgive = (error: unknown) => {
     const isPassing = error instanceof ApiError && (!error.status || error.status >= 500);
     if (!isPassing) throw error;
     if (Date.now() - answeredMs < NO_ANSWER_MS_MAX) return undefined;
-    throw new Error(`The outcome is not known, and the work may go on: ${error.message}`);
+    throw new Error(
+      `The result is unknown, and the operation may still be running: ${error.message}`,
+    );
   };
   for (let pauseMs = PAUSE_MS.first; ; pauseMs = Math.min(1.2 * pauseMs, PAUSE_MS.longest)) {
     const now = await read().catch(forgive);
     if (now !== undefined) {
       answeredMs = Date.now();
-      const end = judge(now);
+      const end = check(now);
       if (end !== undefined) return end;
     }
     await new Promise((resume) => setTimeout(resume, pauseMs));
@@ -64,26 +66,29 @@ export const backupOutcome = (read: Read<Backups>, id: string, what: string) =>
   until(read, ({ RunningBackup, LastBackup: made, FailedBackup: failed }): Outcome | undefined => {
     if (made?.ID === id) {
       const pause = made.PauseMs ? ` Its tasks were paused for ${latency(made.PauseMs)}.` : "";
-      const split = `the backup of ${what} is not of the same instant as those of the task's other volumes`;
+      const split = `the backup of ${what} was not captured at the same instant as the task's other volumes`;
       return {
         text: `${sentence(what)} is backed up as snapshot ${snapshotId(made.Snapshot)}, with ${bytes(made.SizeBytes)} of data.${pause}`,
         warnings: [made.Warning, made.Split && `${split}: ${made.Split}`],
       };
     }
     if (RunningBackup === id) return undefined;
-    const why = failed?.ID === id ? failed.Reason : "another backup or other settings replaced it";
+    const why =
+      failed?.ID === id
+        ? failed.Reason
+        : "it was superseded by another backup or by a change of settings";
     throw new Error(`The backup of ${what} failed: ${why}`);
   });
 
-/** Says how the last check has ended, and throws unless the repository is sound. */
-export function checkVerdict(checks: V1["RepositoryChecks"], what: string) {
+/** Says how the last check has ended, and throws unless the repository is intact. */
+export function checkResult(checks: V1["RepositoryChecks"], what: string) {
   const { Last, Failed, Missing, Unknown } = checks;
   if (Failed) throw new Error(`The check of the repository of ${what} failed: ${Failed.Reason}`);
-  if (!Last) throw new Error(`The check was given up, because the settings of ${what} changed.`);
+  if (!Last) throw new Error(`The check was cancelled, because the settings of ${what} changed.`);
   if (Last.Damage) throw new Error(`The repository of ${what} is damaged: ${Last.Damage}`);
-  if (Missing) throw new Error(`The repository of ${what} lacks ${Missing}.`);
-  if (Unknown) throw new Error(`The cluster does not remember ${Unknown} of ${what}.`);
-  return `The repository of ${what} is sound. All of its data is there, and part ${Last.Part} of ${Last.Parts} was read.`;
+  if (Missing) throw new Error(`The repository of ${what} is missing ${Missing}.`);
+  if (Unknown) throw new Error(`The backup catalog does not list ${Unknown} of ${what}.`);
+  return `The repository of ${what} is intact. No data is missing, and part ${Last.Part} of ${Last.Parts} was read.`;
 }
 
 const RESULTS = {
@@ -92,7 +97,7 @@ const RESULTS = {
   failover: "is now on",
   restore: "is restored on",
   reset: "is now empty, on",
-  adoption: "has the chosen data, on",
+  adoption: "now has the selected data, on",
 } satisfies Record<V1["OperationKind"], string>;
 
 export function reportStep({ Name, Operation, Problem }: Volume, report: Report) {
@@ -104,7 +109,7 @@ export const operationOutcome = (volumeId: string, id: string, report: Report) =
   until(readVolume(volumeId), (volume): Outcome | undefined => {
     const { Name, NodeID, LastOperation: ended } = volume;
     if (ended?.ID === id) {
-      const left = volume.AwaitsData ? "The volume has no data." : "The volume is as it was.";
+      const left = volume.AwaitsData ? "The volume has no data." : "The volume is unchanged.";
       if (ended.Error) {
         throw new Error(`The ${ended.Kind} of \`${Name}\` failed: ${ended.Error}\n${left}`);
       }
@@ -112,7 +117,7 @@ export const operationOutcome = (volumeId: string, id: string, report: Report) =
       return { text: `\`${Name}\` ${RESULTS[ended.Kind]} ${nodeName(NodeID)}.${starts}` };
     }
     if (volume.Operation?.ID !== id) {
-      throw new Error(`Another operation on \`${Name}\` has taken the place of this one.`);
+      throw new Error(`Another operation on \`${Name}\` has superseded this one.`);
     }
     reportStep(volume, report);
   });

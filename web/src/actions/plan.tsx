@@ -15,7 +15,7 @@ const TASKS_MAX = 8;
 function changeLines({ Field, Old, New }: V1["Change"]): string[] {
   const name = Field.replace(/^TaskTemplate\.(ContainerSpec\.)?/, "")
     .replace(/^Shoal\.Routes\..*/, "Route")
-    .replace(/^Shoal\.SecretEnv\./, "Secret of the variable ")
+    .replace(/^Shoal\.SecretEnv\./, "Secret for variable ")
     .replace(/^(Shoal|Resources)\./, "")
     .replace(/\.NanoCPUs$/, ".CPUs")
     .replace(/\.MemoryBytes$/, ".Memory");
@@ -67,15 +67,15 @@ const step = ({ Step, From, To, Refusals }: V1["PlannedTask"]) =>
     stop: `stops on ${From}`,
     replace: `is replaced on ${To ?? From}`,
     move: `moves from ${From} to ${To}`,
-    wait: `finds no node: ${Refusals.map((it) => it.Reason).join("; ")}`,
+    wait: `has no suitable node: ${Refusals.map((it) => it.Reason).join("; ")}`,
   })[Step];
 
 function portWarnings({ Changes, Tasks }: V1["ServicePlan"]) {
-  const must = Tasks.length ? "must" : "stay as they are, so they must already";
+  const must = Tasks.length ? "must" : "are not replaced, so they must already";
   return [...new Set(Changes.map(newPort))].map(
     (port) =>
       port &&
-      `The tasks ${must} listen on port ${port}. If they don't, the update fails or visitors get no answer.`,
+      `The tasks ${must} listen on port ${port}. If they don't, the update fails or clients get no response.`,
   );
 }
 
@@ -84,7 +84,7 @@ function ServicePlan({ plan }: { plan: V1["ServicePlan"] }) {
   const facts = [
     plan.Action !== "none" && plan.Action,
     plan.ServingMin && `never fewer than ${counted(plan.ServingMin, "ready task")}`,
-    plan.ServingMin === 0 && "for a while, no task is ready",
+    plan.ServingMin === 0 && "no task is ready for a while",
     plan.WaitSeconds && `takes at least ${duration(1000 * plan.WaitSeconds)}`,
     plan.StartsRun && "runs now",
   ];
@@ -157,7 +157,7 @@ export function PromotionWarning({ health }: { health?: V1["CanaryHealth"] | nul
   if (health === "failing") {
     return (
       <Note tone="bad">
-        This canary is failing. If you promote it, all visitors get the failing version. Abort it
+        This canary is failing. If you promote it, all clients get the failing version. Abort it
         instead, unless you know that the cause is elsewhere.
       </Note>
     );

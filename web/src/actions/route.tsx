@@ -37,7 +37,7 @@ const replacing =
     const kept = all.filter((it) => it !== removed);
     if (removed && kept.length === all.length) {
       throw new Error(
-        "Somebody has changed this route meanwhile. Close this dialog, and look at it again.",
+        "This route was changed while you were editing it. Close this dialog and try again.",
       );
     }
     if (added) kept.push(added);
@@ -130,7 +130,7 @@ export function removeRoute(service: Service, name: string): Action {
   return {
     verb: "Remove",
     object: `the route ${name}`,
-    text: `Visitors can no longer reach \`${service.Spec.Name}\` at this address.`,
+    text: `Clients can no longer reach \`${service.Spec.Name}\` at this address.`,
     danger: true,
     command: () => ["svc", "update", `--route-rm=${name}`, service.Spec.Name],
     ...removal,

@@ -10,7 +10,8 @@ import { readContent, readStack } from "../state/stacks";
 import type { Action } from "../ui/action";
 import { Note } from "../ui/layout";
 
-const DATA_HINT = "It is stored exactly as you type it, so add no line break after a password.";
+const DATA_HINT =
+  "It is stored exactly as you type it, so don't add a line break after a password.";
 
 const toBase64 = (text: string) =>
   btoa(Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join(""));
@@ -29,13 +30,13 @@ export const createSecret = (kind: SecretKind): Action<"name" | "stack" | "data"
   text:
     kind === "secret"
       ? "Nobody can read it here afterwards, so keep a copy in your password manager."
-      : "A config can be read back. Put passwords into a secret.",
+      : "A config can be read back. Use a secret for passwords.",
   fields: {
     name: { label: "Name" },
     stack: {
       label: "Stack",
       optional: hasRole("admin"),
-      hint: `The deployers of that stack may use and change it. Its name ${hasRole("admin") ? "usually begins" : "must begin"} with the stack's, as in \`shop_api_key\`.`,
+      hint: `The deployers of that stack may use and change it. Its name ${hasRole("admin") ? "usually starts" : "must start"} with the stack's name, as in \`shop_api_key\`.`,
     },
     data: { label: "Data", type: "lines", hint: DATA_HINT },
   },
@@ -53,7 +54,7 @@ export const createSecret = (kind: SecretKind): Action<"name" | "stack" | "data"
       Data: toBase64(data),
     };
     await docker("POST", `/${kind}s/create`, { body });
-    return `The ${kind} \`${name}\` is stored.`;
+    return `The ${kind} \`${name}\` was created.`;
   },
 });
 
@@ -79,7 +80,7 @@ export function updateSecret(kind: SecretKind, secret: Secret, text = ""): Actio
   };
 }
 
-/** A stack's label does not tell, because a secret that was made by hand may have it too. */
+/** A stack's label does not tell, because a secret that was created manually may have it too. */
 async function fileDefines(stack: string, kind: SecretKind, name: string) {
   const newest = (await readStack(stack))?.Versions.at(-1);
   const content = newest && (await readContent(stack, newest.Version));
@@ -106,18 +107,18 @@ function Effect({ kind, secret }: { kind: SecretKind; secret: Secret }) {
   ];
   return (
     <>
-      {replaced && <p>These services get new tasks: {replaced}.</p>}
+      {replaced && <p>The tasks of these services are replaced: {replaced}.</p>}
       {running && <p>The file changes in the running tasks of {running}.</p>}
       {kind === "secret" && (
         <Note tone="warn">
-          The old data can't be shown afterwards. This changes no password elsewhere: a database or
-          a repository of backups keeps its old one until you change it there.
+          The old data can't be shown afterwards. This does not change the password anywhere else: a
+          database or a backup repository keeps its old password until you change it there.
         </Note>
       )}
       {isInFile && (
         <Note tone="warn">
           The next deployment of <code>{stack}</code> undoes this, unless you also change the data
-          where the stack's file takes it from, such as your <code>.env</code>.
+          at its source, such as your <code>.env</code>.
         </Note>
       )}
     </>

@@ -42,7 +42,7 @@ export function editing<Key extends string = never>(
     async run(values) {
       const edit = editOf(values);
       if (!edit) throw new Error("There is nothing to change yet.");
-      return change(service, edit, "is getting its new settings");
+      return change(service, edit, "is being updated");
     },
   };
 }

@@ -59,14 +59,14 @@ export function restart(service: Service): Action {
   };
 }
 
-/** Without a service, it levels all whose tasks can be moved. */
+/** Without a service, it rebalances all whose tasks can be moved. */
 export function rebalance(service?: Service): Action {
   const body = { Services: service ? [service.ID] : [] };
   return {
     verb: "Rebalance",
     object: service?.Spec.Name ?? "all services",
     needs: toChange(service && stackOf(service)),
-    text: "Tasks move to the nodes that have too few, one at a time. Each new task serves before the old one stops.",
+    text: "Tasks move to the nodes that have too few, one at a time. Each new task is ready before the old one stops.",
     command: () => ["svc", "rebalance", service?.Spec.Name ?? false],
     preview: () => <Preview load={() => v1("post", "/plan/rebalance", { body })} />,
     run: () => v1("post", "/rebalance", { body }).then(() => "The tasks are being rebalanced."),
@@ -89,7 +89,7 @@ export function setImage(service: Service): Action<"image" | "canary"> {
     fields: {
       image: { label: "Image", initial },
       canary: {
-        label: "Try it first on this percentage of a route's requests (optional)",
+        label: "Canary: percentage of a route's requests to send to it first (optional)",
         type: "number",
         max: 100,
         optional: true,
@@ -112,7 +112,9 @@ export function setImage(service: Service): Action<"image" | "canary"> {
         task.ContainerSpec.Image = pinned.Image ?? name;
         if (pinned.Image) task.Placement = { ...task.Placement, Platforms: pinned.Platforms };
       };
-      const result = values.canary ? "is trying the image in a canary" : "is getting the image";
+      const result = values.canary
+        ? "is running the image as a canary"
+        : "is being updated to the image";
       const { text, warnings } = await change(service, edit, result, {
         shoalCanary: values.canary,
       });
@@ -136,24 +138,24 @@ export const rollBack = ({ ID, Spec }: Service, to: number, warning?: string): A
   ),
   async run() {
     await v1("post", "/services/{name}/rollout", { name: ID, query: { action: "rollback", to } });
-    return `\`${Spec.Name}\` is going back to version ${to}.`;
+    return `\`${Spec.Name}\` is rolling back to version ${to}.`;
   },
 });
 
 const STEERING = {
   pause: { text: "No further task is replaced until the update is resumed.", result: "is paused" },
-  resume: { text: "The remaining tasks are replaced.", result: "goes on" },
+  resume: { text: "The remaining tasks are replaced.", result: "was resumed" },
   promote: {
     text: "The canary's version replaces all tasks, in a rolling update.",
-    result: "is going to all tasks",
+    result: "is being rolled out to all tasks",
   },
   abort: {
-    text: "The service returns to the last version that reached every task.",
-    result: "is being taken back",
+    text: "The service is rolled back to the last version that was fully deployed.",
+    result: "is being rolled back",
   },
 };
 
-/** The verdict can change while the dialog is open, so the dialog asks for it itself. */
+/** The canary's health can change while the dialog is open, so the dialog asks for it itself. */
 const Promotion = ({ service }: { service: Service }) => (
   <PromotionWarning health={useProgress(service).data?.CanaryHealth} />
 );
@@ -196,7 +198,7 @@ export const removeService = ({ ID, Spec }: Service): Action => ({
   object: Spec.Name,
   needs: toChange(stackIn(Spec.Labels)),
   definedBy: stackIn(Spec.Labels),
-  text: "Its tasks stop, and its versions are forgotten. Its volumes stay.",
+  text: "The service's tasks are stopped, and its version history is deleted. Its volumes are kept.",
   danger: true,
   preview() {
     const stack = stackIn(Spec.Labels);

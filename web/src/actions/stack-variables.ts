@@ -5,7 +5,7 @@ import { sentence } from "../format";
 import type { Action } from "../ui/action";
 import { lines, nameOf, valueOf } from "./variables";
 
-const EFFECT = "That takes effect with the stack's next deployment.";
+const EFFECT = "The change takes effect with the stack's next deployment.";
 
 export const fileName = ({ File }: V1["VariableKey"]) => File || ".env";
 
@@ -25,7 +25,7 @@ export const addStored = (stack: string, files: string[]): Action<"variables" | 
   verb: "Add",
   object: `variables to ${stack}`,
   needs: toChange(stack),
-  text: `The cluster stores them. ${EFFECT}`,
+  text: `The variables are stored in the cluster. ${EFFECT}`,
   fields: {
     variables: {
       label: "Variables",
@@ -61,7 +61,7 @@ export const removeStored = (stack: string, key: V1["VariableKey"]): Action => (
   object: `the variable ${key.Name}`,
   needs: toChange(stack),
   danger: true,
-  text: `The cluster forgets its value. ${EFFECT}`,
+  text: `The stored value is deleted. ${EFFECT}`,
   command: () => [...command("rm", stack, fileName(key)), key.Name],
   run: () => edit(stack, { Remove: [key.Name], File: fileName(key) }),
 });

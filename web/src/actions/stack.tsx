@@ -17,21 +17,21 @@ export interface Draft {
 }
 
 const PRUNE = {
-  prune: { label: "Remove what the file no longer has (--prune)", type: "checkbox" },
+  prune: { label: "Remove what is no longer in the file (--prune)", type: "checkbox" },
 } as const;
 
 const DATA = {
   data: {
-    label: "If a service would start without data that exists",
+    label: "If a service would start without its existing data",
     options: {
-      stop: "Stop, and say which data",
-      restore: "Give new volumes their backups (--restore)",
-      ignore: "Start without it (--ignore-existing-data)",
+      stop: "Stop, and list that data",
+      restore: "Restore new volumes from their backups (--restore)",
+      ignore: "Start without the data (--ignore-existing-data)",
     },
   },
   snapshots: {
     label: "Snapshots",
-    hint: "Their ids, with commas between them. Without any, the newest are taken.",
+    hint: "Snapshot ids, separated by commas. Leave it empty to use the newest.",
     optional: true,
     when: (values: Record<string, string>) => values.data === "restore",
   },
@@ -94,14 +94,14 @@ export function rollBackStack(name: string, To: number, hasFailed = false): Acti
     object: `${name} to version ${To}`,
     needs: toChange(name),
     danger: hasFailed,
-    text: `${warning}The services get the images and settings of that version again. Databases and other services with data stay as they are, apart from web applications that the project builds. Migrations are not undone.`,
+    text: `${warning}The services return to the images and settings of that version. Databases and other services with data are not rolled back, except for web applications that the project builds. Migrations are not undone.`,
     fields: {
       ...PRUNE,
       secrets: {
-        label: "Also give secrets and variables the values of that version (--restore-secrets)",
+        label: "Also restore that version's secrets and variables (--restore-secrets)",
         type: "checkbox",
       },
-      include: { label: "Services with data that go back too (--include)", optional: true },
+      include: { label: "Also roll back these services with data (--include)", optional: true },
     },
     command: ({ prune, secrets, include }) => [
       ...["stack", "rollback", `--to=${To}`],
@@ -112,11 +112,12 @@ export function rollBackStack(name: string, To: number, hasFailed = false): Acti
     ],
     preview: (values) => <Preview of={JSON.stringify(values)} load={() => send(true, values)} />,
     // The plan has shown the warnings.
-    run: (values) => send(false, values).then(() => `\`${name}\` is going back to version ${To}.`),
+    run: (values) =>
+      send(false, values).then(() => `\`${name}\` is rolling back to version ${To}.`),
   };
 }
 
-/** The verdict can change while the dialog is open, so the dialog asks for it itself. */
+/** The canary's health can change while the dialog is open, so the dialog asks for it itself. */
 function Promotion({ name }: { name: string }) {
   const stack = useLoad(name, () => readStack(name), { everyMs: 2000 }).data;
   return <PromotionWarning health={stack && canaryHealth(stack)} />;
@@ -126,12 +127,12 @@ export const promoteStack = (name: string): Action => ({
   verb: "Promote",
   object: `the canary of ${name}`,
   needs: toChange(name),
-  text: "All services get the version of the canary, and so do all visitors.",
+  text: "All services are updated to the canary's version, which then serves all clients.",
   preview: () => <Promotion name={name} />,
   command: () => ["stack", "promote", name],
   async run() {
     await v1("post", "/stacks/{name}/promote", { name });
-    return `All services of \`${name}\` are getting the version of the canary.`;
+    return `All services of \`${name}\` are being updated to the canary's version.`;
   },
 });
 
@@ -139,7 +140,7 @@ export const abortStack = (name: string): Action => ({
   verb: "Abort",
   object: `the deployment of ${name}`,
   needs: toChange(name),
-  text: "The deployment stops, and its services go back to the version before it where that is safe. What a migration has done is not undone.",
+  text: "The deployment stops, and its services are rolled back to the previous version where that is safe. Migrations are not undone.",
   command: () => ["stack", "abort", name],
   async run() {
     await v1("post", "/stacks/{name}/abort", { name });

@@ -44,7 +44,7 @@ export const addVariables = (service: Service): Action<"variables"> => ({
     variables: {
       label: "Variables",
       type: "lines",
-      hint: "Write one `NAME=value` on each line, without quotes. A variable that exists gets the new value. Passwords are safer in a secret.",
+      hint: "Write one `NAME=value` on each line, without quotes. Existing variables are overwritten. Passwords are safer in a secret.",
     },
   },
   command: ({ variables }) => settingCommand(service, lines(variables)),

@@ -4,7 +4,7 @@ import { hasRole, v1, type V1 } from "../api/client";
 import { bytes, moment, sortedBy } from "../format";
 import { cluster } from "../state/cluster";
 import { nodeName } from "../state/objects";
-import { isHolderLost, snapshotId, wholeCopies } from "../state/volumes";
+import { isPrimaryLost, snapshotId, completeCopies } from "../state/volumes";
 import type { Action, Report } from "../ui/action";
 import type { Field } from "../ui/field";
 import { Note } from "../ui/layout";
@@ -21,14 +21,16 @@ const companions = ({ Together }: Volume) =>
   Together.flatMap((id) => cluster.value.volume.get(id)?.Name ?? []);
 
 /** Only an admin can vouch that a machine is off. Nobody has to for one that was removed. */
-const needsWord = (volume: Volume) => isHolderLost(volume) && volume.NodeState !== "removed";
+const needsConfirmation = (volume: Volume) =>
+  isPrimaryLost(volume) && volume.NodeState !== "removed";
 
-const toReplace = (volume: Volume) => (needsWord(volume) ? "admin" : toChangeVolume(volume));
+const toReplace = (volume: Volume) =>
+  needsConfirmation(volume) ? "admin" : toChangeVolume(volume);
 
 function nodeField(ids: Iterable<string>): Field {
   const names = sortedBy(Array.from(ids, nodeName), (it) => it);
   const options = Object.fromEntries(names.map((it) => [it, it]));
-  return { label: "To the node", options: { "": "Let the cluster choose", ...options } };
+  return { label: "Target node", options: { "": "Let the cluster choose", ...options } };
 }
 
 const readyNodes = () =>
@@ -37,18 +39,19 @@ const readyNodes = () =>
 /** The two things that the leader takes only on the user's word. It refuses if one is missing. */
 function confirmations(volume: Volume, applies: (values: Values) => boolean = () => true) {
   const risks = [
-    volume.Together.length > 0 && "the task's volumes are not of one instant afterwards",
+    volume.Together.length > 0 &&
+      "the task's volumes end up with data from different points in time",
     volume.InDoubt && "a disk has newer data",
   ].filter(Boolean);
   return {
     off: {
-      label: `I have made sure that ${nodeName(volume.NodeID)} is switched off. A machine that has only lost its network goes on writing`,
+      label: `I have made sure that ${nodeName(volume.NodeID)} is powered off. A machine that has only lost its network connection keeps writing`,
       type: "checkbox",
       required: true,
-      when: (values) => needsWord(volume) && hasRole("admin") && applies(values),
+      when: (values) => needsConfirmation(volume) && hasRole("admin") && applies(values),
     },
     force: {
-      label: `Go on even if ${risks.join(", or ")}. That can corrupt a database`,
+      label: `Continue even if ${risks.join(", or ")}. That can corrupt a database`,
       type: "checkbox",
       when: (values) => risks.length > 0 && applies(values),
     },
@@ -76,12 +79,13 @@ function Replacement({ volume, together }: { volume: Volume; together: string })
   const others = companions(volume);
   const lines = [
     UsedBy.length > 0 &&
-      (isHolderLost(volume)
+      (isPrimaryLost(volume)
         ? `Afterwards ${quoted(UsedBy)} can start again.`
         : `Once the data is ready, Shoal stops ${quoted(UsedBy)} and starts the tasks again with that data.`),
-    others.length > 0 && `A task writes this volume together with ${quoted(others)}. ${together}`,
+    others.length > 0 &&
+      `This volume is in a consistency group with ${quoted(others)}. ${together}`,
     !AwaitsData &&
-      `The present data is not deleted. It is set aside on ${nodeName(NodeID)} until you remove it.`,
+      `The current data is not deleted. It is retained on ${nodeName(NodeID)} until you remove it.`,
   ].filter(Boolean);
   return (
     lines.length > 0 && (
@@ -93,11 +97,12 @@ function Replacement({ volume, together }: { volume: Volume; together: string })
 }
 
 /** What the user should know about a backup that the cluster has not seen being made. */
-export const DOUBTS = {
+export const CATALOG_WARNINGS = {
   known: "",
-  older: "It is older than the cluster's record of backups. Only the repository says what it is.",
+  older:
+    "This backup is older than the cluster's backup catalog, so its details come only from the repository.",
   unrecorded:
-    "The cluster has not seen this backup being made. That is usual after the cluster's state was restored, but anybody with the repository's password could have written it.",
+    "This backup is not in the cluster's backup catalog. That is normal after the cluster's state was restored, but anybody with the repository's password could have written it.",
   foreign:
     "This is a backup of another volume with the same name, such as an earlier one or one in another cluster.",
 } satisfies Record<V1["BackupStanding"], string>;
@@ -111,15 +116,15 @@ export const restore = (volume: Volume, backup: V1["ListedBackup"]): Action<stri
   danger: true,
   fields: {
     target: {
-      label: "Restore it",
-      options: { same: "In place of the present data", new: "As a new volume, to look at it" },
+      label: "Restore mode",
+      options: { same: "Replace the current data", new: "Restore into a new volume" },
     },
     name: {
       label: "Name of the new volume",
       initial: `${volume.Name}-${snapshotId(backup.Snapshot)}`,
       when: (values) => !isInPlace(values),
     },
-    node: { ...nodeField(readyNodes()), when: (it) => !isInPlace(it) || isHolderLost(volume) },
+    node: { ...nodeField(readyNodes()), when: (it) => !isInPlace(it) || isPrimaryLost(volume) },
     ...confirmations(volume, isInPlace),
   },
   command: (values) => [
@@ -145,22 +150,24 @@ function RestorePreview(props: { volume: Volume; backup: V1["ListedBackup"]; val
   const { volume, backup, values } = props;
   const inPlace = isInPlace(values);
   const together = values.force
-    ? "Those that have no backup of the same instant stay as they are."
-    : "All of them go back to the same instant.";
+    ? "Volumes without a backup from the same instant are not restored."
+    : "All of them are restored to the same instant.";
   return (
     <>
       <p>
         This backup is from <b>{moment(backup.At)}</b>, <When time={backup.At} />
         {backup.SizeBytes !== null && `, and has ${bytes(backup.SizeBytes)} of data`}.{" "}
         {inPlace
-          ? "What was written since then is no longer in the volume afterwards."
+          ? "Anything written since then will no longer be in the volume."
           : `No task is stopped, and ${volume.Name} stays as it is.`}
       </p>
-      {DOUBTS[backup.Standing] && <Note tone="warn">{DOUBTS[backup.Standing]}</Note>}
+      {CATALOG_WARNINGS[backup.Standing] && (
+        <Note tone="warn">{CATALOG_WARNINGS[backup.Standing]}</Note>
+      )}
       {inPlace && <Replacement volume={volume} together={together} />}
-      {inPlace && needsWord(volume) && !hasRole("admin") && (
+      {inPlace && needsConfirmation(volume) && !hasRole("admin") && (
         <Note tone="bad">
-          {volume.Node} does not answer, and only an admin can confirm that it is switched off.
+          {volume.Node} is unreachable, and only an admin can confirm that it is powered off.
         </Note>
       )}
     </>
@@ -188,15 +195,18 @@ export const failOver = (volume: Volume): Action<string> => ({
   verb: "Fail over",
   object: volume.Name,
   needs: toReplace(volume),
-  text: isHolderLost(volume)
-    ? `A standby copy becomes the volume. If ${nodeName(volume.NodeID)} will be back soon, waiting for it loses nothing.`
-    : "A standby copy becomes the volume.",
+  text: isPrimaryLost(volume)
+    ? `The volume switches to a standby copy. If ${nodeName(volume.NodeID)} will be back soon, you can avoid data loss by waiting for it.`
+    : "The volume switches to a standby copy.",
   danger: true,
-  fields: { node: nodeField(wholeCopies(volume).map((it) => it.NodeID)), ...confirmations(volume) },
+  fields: {
+    node: nodeField(completeCopies(volume).map((it) => it.NodeID)),
+    ...confirmations(volume),
+  },
   command: (values) => ["volume", "failover", ...placeFlags(values), argument(volume)],
   preview: ({ node, force }) => (
     <>
-      {wholeCopies(volume)
+      {completeCopies(volume)
         .filter((it) => !node || node === nodeName(it.NodeID))
         .map(({ NodeID, AsOf }) => (
           <Note tone="bad">
@@ -207,7 +217,9 @@ export const failOver = (volume: Volume): Action<string> => ({
       <Replacement
         volume={volume}
         together={
-          force ? "Each takes its newest copy." : "All of them fail over to the same instant."
+          force
+            ? "Each fails over to its own newest copy."
+            : "All of them fail over to the same instant."
         }
       />
     </>
@@ -219,26 +231,31 @@ export const reset = (volume: Volume): Action<string> => ({
   verb: "Reset",
   object: volume.Name,
   needs: toReplace(volume),
-  text: "The volume begins again without any data. This is the last resort, for when there is neither a copy nor a backup.",
+  text: "The volume is replaced with an empty one. Use this as a last resort, when there is neither a standby copy nor a backup.",
   danger: true,
   fields: confirmations(volume),
   command: (values) => ["volume", "reset", ...placeFlags(values), argument(volume)],
-  preview: () => <Replacement volume={volume} together="Only this one is emptied." />,
+  preview: () => <Replacement volume={volume} together="Only this volume is emptied." />,
   run: (values, report) => start(volume, "reset", values, report),
 });
 
-export const goBack = (volume: Volume, data: V1["SetAsideData"]): Action<string> => ({
-  verb: "Go back",
+export const rollBackVolume = (volume: Volume, data: V1["SetAsideData"]): Action<string> => ({
+  verb: "Roll back",
   object: `to ${data.Name}`,
   needs: "admin",
-  text: `\`${volume.Name}\` gets this data again, on ${data.Node}. What was written since it was set aside is no longer in the volume afterwards.`,
+  text: `\`${volume.Name}\` is rolled back to this retained data, on ${data.Node}. Anything written since the data was retained will no longer be in the volume.`,
   danger: true,
   fields: confirmations(volume),
   command: (values) => [
     ...["volume", "adopt", `--from=${data.Name}`, ...placeFlags({ ...values, node: data.Node })],
     argument(volume),
   ],
-  preview: () => <Replacement volume={volume} together="What was set aside together comes back." />,
+  preview: () => (
+    <Replacement
+      volume={volume}
+      together="Volumes that were retained together are rolled back together."
+    />
+  ),
   async run(values, report) {
     const body = { ID: newId(), From: data.Name, ...place({ ...values, node: data.NodeID }) };
     await v1("post", "/volumes/{name}/adopt", { name: volume.ID, body });

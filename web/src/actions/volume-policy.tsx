@@ -4,7 +4,7 @@ import { v1, type V1 } from "../api/client";
 import { bytes, parseBytes, sentence } from "../format";
 import { useLoad } from "../state/load";
 import { nodeName } from "../state/objects";
-import { isHolderLost, problemsOf, spanFlag, spanText, wholeCopies } from "../state/volumes";
+import { isPrimaryLost, problemsOf, spanFlag, spanText, completeCopies } from "../state/volumes";
 import type { Action, Report } from "../ui/action";
 import { Note, Warnings } from "../ui/layout";
 import { Prose } from "../ui/text";
@@ -49,7 +49,7 @@ export const Declared = ({ volume, name }: { volume: Volume; name: string }) => 
     <Prose
       text={
         volume.Stack
-          ? `The file of \`${volume.Stack}\` sets this with \`${name}\`. Your change lasts until somebody deploys a different \`${name}\`. To keep it for good, make the same change in the file.`
+          ? `The file of \`${volume.Stack}\` sets this with \`${name}\`. Your change lasts until somebody deploys a different \`${name}\`. To make it permanent, make the same change in the file.`
           : "A service declares these settings in its labels. Your change lasts until those labels change."
       }
     />
@@ -86,19 +86,19 @@ function copyFields({
   const younger = (span: string) => `If a copy is at most ${span} old`;
   return {
     count: {
-      label: "Copies on other nodes",
+      label: "Number of standby copies",
       options: { ...(copies && { 0: "None" }), 1: "1", 2: "2", 3: "3", 4: "4" },
       initial: `${copies?.Count ?? 1}`,
     },
     every: {
-      label: "Send the changes",
+      label: "Copy interval",
       options: spans([1000, 10_000, 60_000, 600_000], everyMs, (span) => `Every ${span}`),
       initial: `${everyMs}`,
-      hint: "A failover loses what was written after the last copy, which is usually about this much.",
+      hint: "A failover loses what was written after the last copy, which is usually about one interval of writes (the RPO).",
       when,
     },
     size: {
-      label: "Size: the most data that the volume will hold",
+      label: "Size limit of the volume",
       initial: !sizeMiB ? "" : sizeMiB % 1024 ? `${sizeMiB}m` : `${sizeMiB / 1024}g`,
       // Only a volume that is on btrfs already shows that its node can do without one.
       optional: Layout === "btrfs",
@@ -106,10 +106,10 @@ function copyFields({
       when,
     },
     failover: {
-      label: "Fail over without asking",
+      label: "Automatic failover",
       options: { 0: "Never", ...spans([60_000, 300_000, 1_800_000], failoverMs, younger) },
       initial: `${failoverMs}`,
-      hint: "Choose a time well above that between two copies, because noticing a dead node takes time too.",
+      hint: "Choose a time well above the copy interval, because detecting a failed node also takes time.",
       when,
     },
   };
@@ -119,7 +119,7 @@ export const setUpCopies = (volume: Volume): Action<keyof CopyValues> => ({
   verb: volume.Policy.Copies ? "Change" : "Set up",
   object: `the standby copies of ${volume.Name}`,
   needs: toChangeVolume(volume),
-  text: "If the volume's node dies, its task can go on with a copy on another node. Copies don't replace backups, because they repeat a mistake within seconds. The nodes need `btrfs-progs`.",
+  text: "If the volume's primary node fails, its task can continue with a standby copy on another node. Standby copies don't replace backups, because they also replicate mistakes within seconds. The nodes need `btrfs-progs`.",
   fields: copyFields(volume),
   command: ({ count, every, size, failover }) => [
     ...["volume", "update", `--copies=${count}`],
@@ -134,7 +134,7 @@ export const setUpCopies = (volume: Volume): Action<keyof CopyValues> => ({
       throw new Error(`\`${values.size}\` is not a size. Write one such as \`500m\` or \`20g\`.`);
     }
     const { before } = await changePolicy(volume, (policy) => withCopies(policy, values));
-    if (values.count === "0") return `\`${volume.Name}\` has no standby copies any more.`;
+    if (values.count === "0") return `\`${volume.Name}\` no longer has standby copies.`;
     return copiesOutcome(before, report);
   },
 });
@@ -143,7 +143,9 @@ function CopiesPreview({ volume, policy }: { volume: Volume; policy: Policy }) {
   const sizeBytes = policy.Copies?.SizeBytes;
   return (
     <>
-      {!policy.Copies && <Note tone="warn">The copies are deleted. The data in use stays.</Note>}
+      {!policy.Copies && (
+        <Note tone="warn">The standby copies are deleted. The live data is kept.</Note>
+      )}
       {policy.Copies && volume.Layout === "directory" && (
         <Note tone="warn">
           The volume is first converted to btrfs, which stops its tasks once, briefly. Writing may
@@ -152,8 +154,8 @@ function CopiesPreview({ volume, policy }: { volume: Volume; policy: Policy }) {
       )}
       {!!sizeBytes && (
         <p class="muted">
-          The volume's node and each node with a copy reserve two and a half times{" "}
-          {bytes(sizeBytes)} of their disk, unless that is btrfs.
+          The primary node and each node with a standby copy reserve two and a half times{" "}
+          {bytes(sizeBytes)} of disk space, unless their file system is btrfs.
         </p>
       )}
       <Review volume={volume} policy={policy} />
@@ -173,9 +175,9 @@ function awaited(volume: Volume, { Count, FailoverWithinMs }: V1["CopyPolicy"]) 
 }
 
 function obstacle(volume: Volume) {
-  if (isHolderLost(volume)) return `${volume.Node} does not answer`;
+  if (isPrimaryLost(volume)) return `${volume.Node} is unreachable`;
   // The first copy takes as long as its data needs, and failover can't be armed before.
-  const isCopied = wholeCopies(volume).length === volume.Copies.length;
+  const isCopied = completeCopies(volume).length === volume.Copies.length;
   const unarmed = isCopied && volume.FailoverObstacle;
   return problemsOf(volume)[0] ?? (unarmed && `failover is not armed: ${unarmed}`);
 }
@@ -184,19 +186,20 @@ function copiesOutcome(before: Volume, report: Report) {
   let fineMs = Date.now();
   return until(readVolume(before.ID), (now) => {
     const { Name, Policy, Operation, LastOperation: ended } = now;
-    if (!Policy.Copies) throw new Error(`The copies of \`${Name}\` were turned off meanwhile.`);
+    if (!Policy.Copies)
+      throw new Error(`The copies of \`${Name}\` were turned off in the meantime.`);
     if (ended?.Error && ended.ID !== before.LastOperation?.ID) {
-      throw new Error(`The conversion failed, and the data is as it was: ${ended.Error}`);
+      throw new Error(`The conversion failed, and the data is unchanged: ${ended.Error}`);
     }
     const step = awaited(now, Policy.Copies);
     if (!step && !Operation) {
       const nodes = now.Copies.map((it) => nodeName(it.NodeID)).join(", ");
       return `\`${Name}\` is copied to ${nodes}.${now.FailoverArmed ? " Failover is armed." : ""}`;
     }
-    const why = (!Operation || isHolderLost(now)) && obstacle(now);
+    const why = (!Operation || isPrimaryLost(now)) && obstacle(now);
     if (!why) fineMs = Date.now();
     if (why && Date.now() - fineMs > PROBLEM_MS_MAX) {
-      throw new Error(`${sentence(why)}\nThe settings are stored, and the cluster keeps trying.`);
+      throw new Error(`${sentence(why)}\nThe settings were saved, and the cluster keeps trying.`);
     }
     if (Operation) reportStep(now, report);
     else if (step) report(step);
@@ -218,18 +221,18 @@ export const setSharing = (volume: Volume): Action<keyof Sharing> => ({
   needs: toChangeVolume(volume),
   fields: {
     oneWriter: {
-      label: "Allow only one writer, as a database needs",
+      label: "Allow only one writer (for a database)",
       type: "checkbox",
       initial: volume.Policy.OneWriter ? "on" : "",
     },
     shared: {
-      label: "Or let it get further writers, as suits uploads",
+      label: "Or allow multiple writers (for uploads, for example)",
       type: "checkbox",
       initial: volume.Policy.Off?.includes("one-writer") ? "on" : "",
     },
     apart: {
       label:
-        "Back it up and restore it apart from the task's other volumes, as suits dumps or a cache. Without copies of its own, it is empty after their failover",
+        "Back up and restore it independently of the task's other volumes (for dumps or a cache). Unless it has its own standby copies, it is empty after they fail over",
       type: "checkbox",
       initial: volume.Policy.Apart ? "on" : "",
     },
@@ -248,6 +251,6 @@ export const setSharing = (volume: Volume): Action<keyof Sharing> => ({
   ),
   async run(values) {
     await changePolicy(volume, (it) => ({ ...it, ...sharingPolicy(values) }));
-    return `The settings of \`${volume.Name}\` are changed.`;
+    return `The settings of \`${volume.Name}\` were saved.`;
   },
 });

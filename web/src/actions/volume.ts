@@ -9,7 +9,7 @@ import type { Action, Report } from "../ui/action";
 import {
   allOutcomes,
   backupOutcome,
-  checkVerdict,
+  checkResult,
   joined,
   newId,
   readVolume,
@@ -54,24 +54,27 @@ export const backUp = (volume: Volume): Action => ({
   run: async (_, report) => joined(await makeBackup(volume, report)),
 });
 
-export const rehearse = (volume: Volume): Action => ({
-  verb: "Rehearse",
-  object: `a restore of ${volume.Name}`,
+export const testRestore = (volume: Volume): Action => ({
+  verb: "Test restore",
+  object: `of ${volume.Name}`,
   needs: toChangeVolume(volume),
-  text: "The newest backup is restored into a spare volume, and your command tests it there. The running tasks and their data are not touched.",
+  text: "The newest backup is restored into a temporary volume, and checked there with your test command. The running tasks and their data are not touched.",
   command: () => ["volume", "verify", argument(volume)],
   async run(_, report) {
     const id = newId();
     await v1("post", "/volumes/{name}/rehearsals", { name: volume.ID, body: { ID: id } });
     report("Restoring the newest backup, and testing it.");
     return until(readVolume(volume.ID), (now) => {
-      const { LastRehearsal: proof, FailedRehearsal: failed } = now;
-      if (proof?.ID === id) {
-        return `Snapshot ${snapshotId(proof.Snapshot)} of \`${now.Name}\` was restored on ${proof.Node} and passed the test, in ${latency(proof.TookMs)}.`;
+      const { LastRehearsal: passed, FailedRehearsal: failed } = now;
+      if (passed?.ID === id) {
+        return `Snapshot ${snapshotId(passed.Snapshot)} of \`${now.Name}\` was restored on ${passed.Node} and passed the test, in ${latency(passed.TookMs)}.`;
       }
       if (now.RunningRehearsal === id) return undefined;
-      const why = failed?.ID === id ? failed.Reason : "another one or other settings replaced it";
-      throw new Error(`The rehearsal of \`${now.Name}\` failed: ${why}`);
+      const why =
+        failed?.ID === id
+          ? failed.Reason
+          : "it was superseded by another test or by a change of settings";
+      throw new Error(`The restore test of \`${now.Name}\` failed: ${why}`);
     });
   },
 });
@@ -87,7 +90,7 @@ export const checkRepository = (volume: Volume): Action => ({
     await v1("post", "/volumes/{name}/checks", { name: volume.ID, body: { ID: id } });
     report("Checking the repository.");
     return until(readVolume(volume.ID), ({ Checks, Name }) =>
-      Checks.Running && Checks.Last?.ID !== id ? undefined : checkVerdict(Checks, `\`${Name}\``),
+      Checks.Running && Checks.Last?.ID !== id ? undefined : checkResult(Checks, `\`${Name}\``),
     );
   },
 });
@@ -96,7 +99,7 @@ export const acknowledge = (volume: Volume): Action => ({
   verb: "Acknowledge",
   object: `the failover of ${volume.Name}`,
   needs: toChangeVolume(volume),
-  text: "This ends the reminder. The former node may have writes that the copy lacked. Its data stays set aside until you remove it.",
+  text: "This dismisses the notice. The previous primary node may have writes that the standby copy was missing. Its data is retained until you remove it.",
   command: () => ["volume", "acknowledge", argument(volume)],
   async run() {
     await v1("post", "/volumes/{name}/acknowledge", { name: volume.ID });
@@ -104,14 +107,14 @@ export const acknowledge = (volume: Volume): Action => ({
   },
 });
 
-/** Gives up the operation, or else the backup and the check. */
-export function giveUp(volume: Volume): Action {
+/** Aborts the operation, or else the backup and the check. */
+export function abortOperation(volume: Volume): Action {
   const what = volume.Operation?.Kind ?? (volume.RunningBackup ? "backup" : "check");
   return {
-    verb: "Give up",
+    verb: "Abort",
     object: `the ${what} of ${volume.Name}`,
     needs: toChangeVolume(volume),
-    text: "The volume stays as it was before.",
+    text: "The volume is left unchanged.",
     danger: true,
     command: () => ["volume", "cancel", argument(volume)],
     async run() {
@@ -124,18 +127,20 @@ export function giveUp(volume: Volume): Action {
 export function forgetVolume(volume: Volume): Action {
   const { ID, Name, NodeID, Driver, Options } = volume;
   const isPlain = ["", "local"].includes(Driver) && !Object.keys(Options).length;
-  const rest = hasRole("admin") ? "whose Disk tab can delete it" : "where an admin can delete it";
+  const rest = hasRole("admin")
+    ? "where you can delete it on the Disk tab"
+    : "where an admin can delete it";
   return {
     verb: "Remove",
     object: `the volume ${Name}`,
     needs: isPlain ? toChangeVolume(volume) : "admin",
-    text: `Its backups end, and its standby copies are dropped. The data stays on ${nodeName(NodeID)}, ${rest}.`,
+    text: `The volume is no longer backed up, and its standby copies are deleted. The data stays on ${nodeName(NodeID)}, ${rest}.`,
     danger: true,
     command: () => ["volume", "rm", "--cluster", argument(volume)],
     async run() {
       await v1("delete", "/volumes/{name}", { name: ID });
       go("volumes");
-      return `The cluster no longer has the volume \`${Name}\`.`;
+      return `The volume \`${Name}\` was removed from the cluster.`;
     },
   };
 }
@@ -168,9 +173,9 @@ export const checkCluster: Action = {
     report("Checking the repository, and reading the last backup.");
     return until(readClusterBackups, ({ Checks, RunningRehearsal, FailedRehearsal: failed }) => {
       if (Checks.Running || RunningRehearsal) return undefined;
-      const verdict = checkVerdict(Checks, CLUSTER_STATE);
+      const result = checkResult(Checks, CLUSTER_STATE);
       if (failed) throw new Error(`The last backup could not be read back: ${failed.Reason}`);
-      return `${verdict} The last backup was read back, and the state in it is sound.`;
+      return `${result} The last backup was read back, and the state in it is valid.`;
     });
   },
 };

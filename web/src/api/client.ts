@@ -89,7 +89,9 @@ export const serverGone = () =>
   new ApiError(
     0,
     "unavailable",
-    onPort ? "The manager does not answer." : "`shoal ui` does not answer. Is it still running?",
+    onPort
+      ? "The manager is not responding."
+      : "`shoal ui` is not responding. Is it still running?",
   );
 
 /** Asking again would not help, and would fill the audit log. */

@@ -45,9 +45,9 @@ async function redeem(): Promise<{ Token: string } | undefined> {
   location.replace(`${location.search}${place || "#/"}`);
   history.replaceState(null, "", `/${location.hash}`);
   // Anybody can make such an address, so nothing in it counts unless this tab has begun a login.
-  if (!flow) throw new Error("This login was not begun in this tab. Begin it again.");
+  if (!flow) throw new Error("This login was not started in this tab. Log in again.");
   const refusal = query.get("error_description") ?? query.get("error");
-  if (refusal) throw new Error(`The provider has refused the login: ${refusal}`);
+  if (refusal) throw new Error(`The identity provider refused the login: ${refusal}`);
   const [State, Code, Issuer] = ["state", "code", "iss"].map((name) => query.get(name));
   const body = { Flow: flow, State, Code, Issuer };
   return request("POST", "/shoal/v1/login/browser/finish", { body });

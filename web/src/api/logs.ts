@@ -39,7 +39,7 @@ interface LogQuestion extends LogFilter {
 }
 
 export interface LogReader extends Follower<LogLine> {
-  silent(node: string): void;
+  unreachable(node: string): void;
   /** All lines have come. */
   done(): void;
 }
@@ -70,7 +70,7 @@ export const taskLogs =
     const query = { ...rest, task, grep: search && `(?i)${literally(search)}` };
     const path = withQuery(v1Path(`/${of}/{name}/logs`, name), query);
     const line = (line: V1["LogsLine"]) => {
-      if (line.Type === "silent") return reader.silent(line.Value.Node);
+      if (line.Type === "silent") return reader.unreachable(line.Value.Node);
       const { Time, Service, Slot, Node, Stream, Text } = line.Value;
       const [source, text] = [`${Service}.${Slot || Node}`, clipped(Text, charsMax(question))];
       reader.line({ time: Time, source, node: Node, text, kind: Stream });

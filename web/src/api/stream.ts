@@ -1,4 +1,4 @@
-// Answers that do not end. Each has a web socket of its own.
+// Answers that do not end. Each has a WebSocket of its own.
 
 import {
   type Answer,
@@ -103,8 +103,9 @@ export function followPath<Line>(path: () => string, follower: Follower<Line>): 
     const expectMore = () => {
       if (!follower.silenceMsMax) return;
       clearTimeout(timer);
-      const silent = () => end(new ApiError(0, "unavailable", "the daemon has stopped answering"));
-      timer = setTimeout(silent, follower.silenceMsMax);
+      const timedOut = () =>
+        end(new ApiError(0, "unavailable", "the daemon has stopped responding"));
+      timer = setTimeout(timedOut, follower.silenceMsMax);
     };
     const split = lineSplitter((line) => line && follower.line(JSON.parse(line)));
     const data = (bytes: Uint8Array) => {

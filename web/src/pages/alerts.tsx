@@ -1,4 +1,4 @@
-// Who is told of problems, and which problems are held back.
+// Who is notified of problems, and which problems are silenced.
 
 import {
   addReceiver,
@@ -26,7 +26,7 @@ export function Alerts() {
   const receivers = useLoad("receivers", (signal) => v1("get", "/receivers", { signal }), REFRESH);
   const silences = useLoad("silences", (signal) => v1("get", "/silences", { signal }), REFRESH);
   return (
-    <Page title="Alerts" summary="Who is told when something goes wrong, and nobody is looking.">
+    <Page title="Alerts" summary="Where notifications are sent when something goes wrong.">
       <Conditions />
       <Card title="Receivers" aside={<Do action={addReceiver} text="Add a receiver" primary />}>
         <Loaded from={receivers}>{(rows) => <Receivers rows={rows} />}</Loaded>
@@ -48,7 +48,7 @@ function gets({ Severity, IntervalSeconds }: Receiver) {
 /** Only a message that has arrived shows that a receiver works. */
 function withoutFailure({ Type, Queued, DeliveredAt }: Receiver) {
   if (Queued) return state("busy", "sending");
-  if (DeliveredAt) return state("ok", "works");
+  if (DeliveredAt) return state("ok", "working");
   return state("idle", Type === "heartbeat" ? "no failure" : "no alert yet");
 }
 
@@ -62,8 +62,8 @@ function Delivery({ receiver }: { receiver: Receiver }) {
         <Prose text={Problem ?? ""} />
       </p>
       <p class="muted">
-        It began <When time={FailingSince} />.{" "}
-        {Queued > 0 && `Waiting: ${counted(Queued, "message")}.`}
+        Started <When time={FailingSince} />.{" "}
+        {Queued > 0 && `Queued: ${counted(Queued, "message")}.`}
       </p>
     </>
   );
@@ -76,7 +76,7 @@ const Receivers = ({ rows }: { rows: Receiver[] }) => (
       keyOf={(it) => it.Name}
       empty={{
         icon: "alerts",
-        title: "Nobody is told when something goes wrong",
+        title: "Nobody is notified when something goes wrong",
         text: "Add a receiver, such as a Slack channel, or ntfy on your phone.",
       }}
       columns={[
@@ -92,7 +92,7 @@ const Receivers = ({ rows }: { rows: Receiver[] }) => (
             </>
           ),
         },
-        { title: "Gets", class: "wide", value: gets },
+        { title: "Receives", class: "wide", value: gets },
         { title: "Delivery", cell: (it) => <Delivery receiver={it} /> },
         { title: "Last alert", class: "wide", cell: (it) => <When time={it.DeliveredAt} /> },
         {
@@ -106,7 +106,7 @@ const Receivers = ({ rows }: { rows: Receiver[] }) => (
     />
     {rows.length > 0 && !rows.some((it) => it.Type === "heartbeat") && (
       <Note tone="idle">
-        A cluster without power or network can't send an alert. To notice that too, add a heartbeat
+        A cluster without power or network can't send an alert. To detect that too, add a heartbeat
         for a service such as Healthchecks.io.
       </Note>
     )}
@@ -120,11 +120,11 @@ const Silences = ({ rows }: { rows: V1["Silence"][] }) => (
     empty={{
       icon: "check",
       title: "Nothing is silenced",
-      text: "A silence holds alerts back during planned work.",
+      text: "A silence mutes alerts during planned work.",
     }}
     columns={[
       {
-        title: "About",
+        title: "Subject",
         value: (it) => it.Subject ?? "",
         cell: (it) => (
           <>

@@ -22,7 +22,7 @@ export function Audit() {
       <Unread error={error} />
       {isOff && (
         <Note tone="idle">
-          The managers record only changes of who may log in.
+          The managers currently record only changes to who may log in.
           {!data.Chosen && " They record everything once the cluster has a user."}
         </Note>
       )}

@@ -82,7 +82,7 @@ function Summary({ container }: { container: Container }) {
   // Docker gives the year 1 for what has not happened.
   const when = (time: string) => Date.parse(time) > 0 && <When time={time} />;
   const task = Config.Labels["com.docker.swarm.task.id"];
-  const exit = `code ${State.ExitCode}${State.OOMKilled ? ", killed for memory" : ""}`;
+  const exit = `code ${State.ExitCode}${State.OOMKilled ? ", out of memory" : ""}`;
   return (
     <Card>
       <Facts

@@ -19,7 +19,7 @@ import { Badge, When } from "../ui/text";
 function lastRun(service: Service) {
   const run = service.Shoal?.LastRun;
   if (!scheduleOf(service)) return <Badge {...serviceState(service)} />;
-  if (!run) return <span class="muted">It has not run yet</span>;
+  if (!run) return <span class="muted">Not run yet</span>;
   return (
     <span class="row">
       <Badge {...runState(run)} />
@@ -58,7 +58,7 @@ export function Jobs() {
           empty={{
             icon: "jobs",
             title: "No jobs yet",
-            text: "A job runs to its end, once or on a schedule.",
+            text: "A job runs to completion, once or on a schedule.",
             command: ifAllowed(
               "admin",
               "shoal svc create --name report --schedule @daily busybox date",
@@ -67,7 +67,7 @@ export function Jobs() {
           columns={[
             { title: "Name", value: (it) => it.Spec.Name, cell: serviceLink },
             { title: "Last run", cell: lastRun },
-            { title: "Took", cell: ({ Shoal }) => Shoal?.LastRun && took(Shoal.LastRun) },
+            { title: "Duration", cell: ({ Shoal }) => Shoal?.LastRun && took(Shoal.LastRun) },
             { title: "Schedule", cell: (it) => <Schedule service={it} /> },
             { title: "Next run", cell: nextRun },
             { title: "", cell: buttons },
@@ -88,7 +88,7 @@ export function RunPage({ name }: { name: string }) {
 
 const summary = (run: V1["Run"]) =>
   [
-    `${run.Manual ? "Started by hand" : "Started on schedule"}: ${moment(run.StartedAt ?? run.Due)}`,
+    `${run.Manual ? "Started manually" : "Started on schedule"}: ${moment(run.StartedAt ?? run.Due)}`,
     took(run) && `took ${took(run)}`,
   ]
     .filter(Boolean)
@@ -129,7 +129,7 @@ function KeptRun({ service }: { service: Service }) {
               <Empty
                 icon="jobs"
                 title="This run has no log"
-                text="It has not begun, or it is too old to be remembered."
+                text="The run has not started yet, or is too old to be kept."
               />
             </Card>
           )

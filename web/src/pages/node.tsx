@@ -17,7 +17,7 @@ import { Usage } from "../parts/usage";
 import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
-import { canDie } from "../state/node-losses";
+import { canFail } from "../state/node-losses";
 import {
   gradedByKind,
   hasEnded,
@@ -80,7 +80,7 @@ export function Nodes() {
 
 /** Outside of a cluster, the only node is the machine itself. */
 export const Machine = () => (
-  <Page title="Disk" summary={`What takes space on ${status.value?.Node}.`}>
+  <Page title="Disk" summary={`Disk usage on ${status.value?.Node}.`}>
     <Conditions about={(it) => it.Kind === "engine"} />
     <Disk node="self" />
   </Page>
@@ -95,7 +95,7 @@ export function NodePage({ name: id }: { name: string }) {
   const overview = (
     <>
       <Conditions about={(it) => it.ID === id} />
-      {hasRole("admin") && canDie(node) && <NodeLoss node={id} />}
+      {hasRole("admin") && canFail(node) && <NodeLoss node={id} />}
       <TaskCard tasks={tasksByNode.get(id) ?? []} onNode />
       {seesMachines() && <Usage of={{ node: id }} />}
     </>
@@ -147,7 +147,7 @@ const Settings = ({ node }: { node: Node }) => (
         empty={{
           icon: "nodes",
           title: "No labels",
-          text: "Services choose their nodes by labels, such as a zone or a kind of disk.",
+          text: "Placement constraints use labels to select nodes, for example by zone or disk type.",
         }}
         columns={[
           { title: "Key", cell: ([key]) => code(key) },
@@ -159,7 +159,9 @@ const Settings = ({ node }: { node: Node }) => (
   </>
 );
 
-const NoAnswer = () => <Badge {...gradedByKind(["mesh_path_broken", "node_down"], "no answer")} />;
+const NoAnswer = () => (
+  <Badge {...gradedByKind(["mesh_path_broken", "node_down"], "unreachable")} />
+);
 
 function Mesh({ node }: { node: string }) {
   const load = async () => (await v1("get", "/net/check")).Nodes.filter((it) => it.ID === node);

@@ -9,13 +9,13 @@ import { ContainerTable } from "../parts/tables";
 import { Usage } from "../parts/usage";
 import { useApplications } from "../state/applications";
 import { cluster } from "../state/cluster";
-import { state, verdict } from "../state/objects";
+import { state, overallState } from "../state/objects";
 import { useStacks } from "../state/stacks";
 import { outage, status } from "../state/status";
 import { Card, Loaded, Note, Page } from "../ui/layout";
 import { Prose } from "../ui/text";
 
-const health = () => (outage.value ? state("idle", "unknown") : verdict());
+const health = () => (outage.value ? state("idle", "unknown") : overallState());
 
 const upOf = ({ Ready, Total }: V1["Count"], noun: string) =>
   `${number(Ready)} of ${counted(Total, noun)} up`;
@@ -35,7 +35,7 @@ function OfMachine({ now }: { now: V1["Status"] }) {
       )}
       {now.Scope === "engine" && (
         <Note tone="idle">
-          <Prose text="This machine is in no cluster. To deploy applications with addresses and backups, run `shoal init` on it. One machine is enough." />
+          <Prose text="This machine is not part of a cluster. To deploy applications with routes and backups, run `shoal init` on it. One machine is enough." />
         </Note>
       )}
       <Conditions />
@@ -58,7 +58,7 @@ function OfCluster({ now }: { now: V1["Status"] }) {
           <>
             <Applications {...applications} />
             <header class="section-head">
-              <h2>Machines</h2>
+              <h2>Nodes</h2>
               <span class="muted">
                 {upOf(now.Nodes, "node")} · {upOf(now.Managers, "manager")}
               </span>

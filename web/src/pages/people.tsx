@@ -28,21 +28,21 @@ type Identity = V1["Identity"];
 const REFRESH = { everyMs: 10_000 };
 
 const KINDS = {
-  person: "A person",
+  person: "A user",
   token: "A token for CI jobs and scripts",
-  oidc: "People or jobs that log in through a provider",
+  oidc: "Users or jobs that log in through an identity provider",
 } satisfies Record<V1["IdentityKind"], string>;
 
 const NO_USERS: EmptyProps = {
   icon: "people",
   title: "No users yet",
-  text: "Only those who are root on a manager can use this cluster. Invite a colleague to give them a role in some stacks.",
+  text: "Only root on a manager can use this cluster. Invite a user to give them a role in selected stacks.",
 };
 
 const NO_TOKENS: EmptyProps = {
   icon: "secrets",
   title: "No tokens",
-  text: "A token lets a CI job or a script deploy some stacks.",
+  text: "A token lets a CI job or a script deploy selected stacks.",
 };
 
 export function People() {
@@ -57,16 +57,16 @@ export function People() {
   return (
     <Page
       title="People"
-      summary={port?.URL && `They come in through the access port, at ${port.URL}`}
+      summary={port?.URL && `Users and tokens connect through the access port, at ${port.URL}`}
       actions={port && <PortButtons port={port} />}
     >
       <Unread error={error} />
       {port && !isOpen && (
         <Note tone="idle">
-          The access port is closed. Users and tokens come in through it, so open it first.
+          The access port is closed. Users and tokens connect through it, so open it first.
         </Note>
       )}
-      <Card title="Users" aside={isOpen && <Do action={invite} text="Invite a person" primary />}>
+      <Card title="Users" aside={isOpen && <Do action={invite} text="Invite a user" primary />}>
         <Loaded from={users}>{(rows) => <Identities rows={rows} empty={NO_USERS} />}</Loaded>
       </Card>
       <Card title="Tokens" aside={isOpen && <Do action={createToken} text="New token" />}>
@@ -82,7 +82,7 @@ function PortButtons({ port }: { port: V1["AccessPort"] }) {
   return (
     !onPort && (
       <>
-        <Do action={openPort(port)} text="Name the port" />
+        <Do action={openPort(port)} text="Set the host name" />
         <Do action={closePort} text="Close the port" />
       </>
     )
@@ -151,7 +151,7 @@ export function PersonPage({ name }: { name: string }) {
 const facts = ({ CreatedAt, ExpiresAt, Claims }: Identity) => ({
   Created: <When time={CreatedAt} />,
   Expires: expiry(ExpiresAt),
-  "The provider must say": Object.entries(Claims ?? {}).map((it) => printable(it.join(" = "))),
+  "Required claims": Object.entries(Claims ?? {}).map((it) => printable(it.join(" = "))),
 });
 
 const Grants = ({ identity }: { identity: Identity }) => (
@@ -159,7 +159,11 @@ const Grants = ({ identity }: { identity: Identity }) => (
     <Table
       rows={identity.Grants}
       keyOf={describeGrant}
-      empty={{ icon: "secrets", title: "No role", text: "Without one, it sees nothing." }}
+      empty={{
+        icon: "secrets",
+        title: "No role",
+        text: "A user or token without a role has no access.",
+      }}
       columns={[
         { title: "Role", value: (it) => sentence(describeGrant(it)) },
         { title: "Host names", value: (it) => it.Hosts.join(", ") },
@@ -174,8 +178,8 @@ const LOGINS = {
   certificate: "A computer",
   token: "A token",
   session: "A browser or a job",
-  invitation: "An invitation that has not been used",
-  link: "A link for a browser that has not been used",
+  invitation: "An unused invitation",
+  link: "An unused browser login link",
 } satisfies Record<V1["LoginKind"], string>;
 
 const Logins = ({ identity }: { identity: Identity }) => (
@@ -197,7 +201,7 @@ const Logins = ({ identity }: { identity: Identity }) => (
           cell: (it) =>
             printable([LOGINS[it.Kind], it.Device, it.Subject].filter(Boolean).join(", ")),
         },
-        { title: "Began", class: "wide", cell: (it) => <When time={it.CreatedAt} /> },
+        { title: "Created", class: "wide", cell: (it) => <When time={it.CreatedAt} /> },
         { title: "Expires", cell: (it) => expiry(it.ExpiresAt) },
         { title: "", cell: (it) => <Do action={endLogin(identity, it)} /> },
       ]}

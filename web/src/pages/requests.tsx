@@ -10,7 +10,7 @@ import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
 import type { Numbered } from "../state/log";
-import { addressOf, outcomeOf, silentNames } from "../state/requests";
+import { addressOf, outcomeOf, unreachableNames } from "../state/requests";
 import { Card, Facts, Incomplete, Loaded, Page } from "../ui/layout";
 import { code, Prose } from "../ui/text";
 
@@ -33,7 +33,7 @@ export function RequestPage({ name: id }: { name: string }) {
             <Details group={group} request={request} />
           ) : (
             <Card>
-              <Incomplete nodes={silentNames(it)} />
+              <Incomplete nodes={unreachableNames(it)} />
               <NoRequest isSought />
             </Card>
           )
@@ -54,9 +54,9 @@ function Details({ group, request }: { group: V1["RequestGroup"]; request: V1["F
         <Facts
           facts={{
             Request: printable(`${Method} ${addressOf({ Route, Path })}`),
-            Answer: `${outcomeOf(group)} after ${latency(DurationMs)}`,
+            Response: `${outcomeOf(group)} after ${latency(DurationMs)}`,
             Reason: <Prose text={sentence(Reason)} />,
-            Arrived: `${moment(Time)}, at ${Node}`,
+            Received: `${moment(Time)}, at ${Node}`,
             Service: (
               <>
                 <Link to="services" name={Service} />

@@ -56,8 +56,8 @@ function Behind({ secret }: { secret: Secret }) {
           version {olderVersion(it, secret)}.{" "}
         </>
       ))}
-      If the new data is wrong, replace it with the right data. If it is right, mend what made the
-      update fail, and store it again.
+      If the new data is wrong, replace it with the right data. If it is right, fix what made the
+      update fail, and save the data again.
     </Note>
   );
 }
@@ -153,7 +153,7 @@ function ConfigData({ config: { ID, Version } }: { config: Secret }) {
           text ? (
             <pre class="body config-data">{printable(text)}</pre>
           ) : (
-            <Empty icon="secrets" title="This is no plain text, so it can't be edited here" />
+            <Empty icon="secrets" title="This is not plain text, so it can't be edited here" />
           )
         }
       </Loaded>

@@ -39,7 +39,7 @@ import {
   graded,
   imageOf,
   isJob,
-  isOnTrial,
+  isUnderEvaluation,
   replicasOf,
   scheduleOf,
   serviceNamed,
@@ -53,7 +53,7 @@ import { isUnfinished, useProgress, withCanary } from "../state/progress";
 import { releaseMarks } from "../state/releases";
 import { type Route, useRoutes, useTraffic } from "../state/routes";
 import { readStack } from "../state/stacks";
-import { lastGoodVersion, waysBack } from "../state/versions";
+import { lastGoodVersion, rollbackTargets } from "../state/versions";
 import { volumeState } from "../state/volumes";
 import { Do } from "../ui/action";
 import { Card, Loaded, Missing, Note, Page, Tabs, Warnings } from "../ui/layout";
@@ -170,7 +170,9 @@ function Overview({ service, progress, history, routeCard }: OverviewProps) {
   const marks = releaseMarks(history.data);
   const canaryFails = progress.data?.CanaryHealth === "failing";
   const stateOf = (task: Task) =>
-    canaryFails && isOnTrial(task) ? graded(service.ID, "failing canary", "busy") : taskState(task);
+    canaryFails && isUnderEvaluation(task)
+      ? graded(service.ID, "failing canary", "busy")
+      : taskState(task);
   return (
     <>
       <Conditions about={(it) => it.ID === service.ID} services={[service]} />
@@ -244,7 +246,7 @@ function Versions({ service, history }: { service: Service; history: History }) 
   return (
     <Loaded from={history}>
       {(versions) =>
-        waysBack(versions)
+        rollbackTargets(versions)
           .toReversed()
           .map((it, age) => (
             <Version

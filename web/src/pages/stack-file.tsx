@@ -43,14 +43,14 @@ export function StackFile({ stack, version }: { stack: string; version: V1["Stac
     >
       <p class="body muted">
         This is the file of version {version.Version}, without the data of secrets. Its variables
-        get the stored values, or else those of that version. If you deploy a change here, make it
-        in your own file too, or the next deployment from there undoes it.
+        use the stored values, or otherwise the values from that version. If you deploy a change
+        here, make it in your own file too, or the next deployment from there undoes it.
       </p>
       {(version.RolledBack || version.State === "failed") && (
         <Note tone="warn">
           The deployment of this version did not complete, so the services may run an earlier one.
-          If you deploy this file, you try its settings again. Nothing is built here, so each
-          service keeps the image that it runs now, unless the file names another.
+          Deploying this file retries its settings. Nothing is built here, so each service keeps the
+          image that it runs now, unless the file specifies another.
         </Note>
       )}
       {draft.follows !== version.DeploymentID && (
@@ -90,7 +90,9 @@ export function NewStack() {
   const review = name && may(toChange(name)) && (
     <Do action={deploy(name, draft, done)} text="Review and deploy" primary />
   );
-  const obstacle = name ? "You may not deploy a stack with this name." : "It needs a name.";
+  const obstacle = name
+    ? "You may not deploy a stack with this name."
+    : "Enter a name for the stack.";
   return (
     <Page title="New stack" parents={{ Stacks: href("stacks") }}>
       <label class="field">

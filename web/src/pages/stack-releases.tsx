@@ -43,7 +43,7 @@ export function Releases({ stack, status }: { stack: string; status: V1["StackSt
           isCurrent ? (
             it.State !== "completed" && <span class="muted">Newest</span>
           ) : status.WithoutImages?.includes(it.Version) ? (
-            <span class="muted">Its images are gone</span>
+            <span class="muted">Its images are no longer available</span>
           ) : (
             <Do
               action={rollBackStack(stack, it.Version, it.State === "failed")}
@@ -58,7 +58,7 @@ export function Releases({ stack, status }: { stack: string; status: V1["StackSt
             <Note tone="idle">
               This is the last version that was deployed completely.
               {versions.at(-1)?.RolledBack &&
-                " The services have gone back to it where that was safe."}
+                " The services were rolled back to it where that was safe."}
             </Note>
           )}
           {before && base < index - 1 && (
@@ -94,7 +94,7 @@ function Origin({ of: { Release, Restores } }: { of: V1["StackVersion"] }) {
         <p class="muted">
           Commit <code title={Release.Commit}>{shortCommit(Release)}</code>
           {Release.Branch && [" on ", <code>{printable(Release.Branch)}</code>]}
-          {Release.Dirty && ", with changes that were not committed"}
+          {Release.Dirty && ", with uncommitted changes"}
         </p>
       ) : (
         <p class="muted">It was not deployed from a Git commit.</p>
@@ -127,7 +127,7 @@ function Changes({ before, after, open }: { before: Content; after: Content; ope
     "new data in the config": changed("Configs"),
     "a new value of": changedVariables(before, after),
     "the file adds": only(after, before),
-    "the file no longer has": only(before, after),
+    "the file removes": only(before, after),
   }).filter(([, names]) => names.length);
   return (
     <>

@@ -12,7 +12,7 @@ import { code } from "../ui/text";
 
 type Variable = V1["StoredVariable"];
 
-const STATES = { deployed: "Deployed", pending: "Waits for a deployment", unused: "Unused" };
+const STATES = { deployed: "Deployed", pending: "Pending deployment", unused: "Unused" };
 
 const keyOf = ({ Key }: Variable) => `${fileName(Key)} ${Key.Name}`;
 
@@ -42,14 +42,14 @@ export function StackVariables({
   const card = ({ Variables, Files }: V1["StackVariables"]) => (
     <Card title="Variables" aside={<Do action={addStored(stack, Files)} />}>
       <p class="body muted">
-        A deployment takes these in place of <code>.env</code> and the other env files. Keep a copy
-        outside of the cluster too, because they are lost with it.
+        Deployments use these variables instead of <code>.env</code> and the other env files. Keep a
+        copy outside of the cluster too, because they are lost if the cluster is lost.
       </p>
       {Variables.some((it) => it.State === "pending") && (
         <Note tone="warn">
-          Some values take effect with the next <code>shoal deploy</code>. For those that{" "}
-          <a href={href("stacks", stack, "file")}>the file</a> or its secrets name, you can also
-          deploy that.
+          Some values take effect with the next <code>shoal deploy</code>. If a variable is used by{" "}
+          <a href={href("stacks", stack, "file")}>the file</a> or its secrets, you can also deploy
+          that file here.
         </Note>
       )}
       <Table

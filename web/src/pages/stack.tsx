@@ -69,7 +69,7 @@ function LockNote({ stack }: { stack: string }) {
     reason && (
       <Note tone="idle">
         <b>Only admins can change this stack now,</b> because it has a setting that deployers may
-        not make. <Prose text={sentence(reason)} />
+        not use. <Prose text={sentence(reason)} />
       </Note>
     )
   );
@@ -129,7 +129,7 @@ const StackTable = ({ rows }: { rows: { app: Application; state: State }[] }) =>
     empty={{
       icon: "stacks",
       title: "No stacks yet",
-      text: "A stack is the services of one Compose file. It has versions, and can be rolled back.",
+      text: "A stack is the set of services in one Compose file. It has versions, and can be rolled back.",
       command: ifAllowed(ANY_DEPLOYER, "shoal deploy"),
     }}
     columns={[
@@ -245,7 +245,7 @@ const Unversioned = () => (
     <Empty
       icon="stacks"
       title="The cluster does not have this stack's file"
-      text="Docker's client sends only the services. Deploy the file once with Shoal's."
+      text="The Docker CLI sends only the services, not the file. Deploy the file once with the Shoal CLI."
       command="shoal stack deploy -c compose.yaml STACK"
     />
   </Card>

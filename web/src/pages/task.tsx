@@ -93,7 +93,7 @@ function Shell({ task }: { task: Task }) {
       <Empty
         icon="containers"
         title="This task is not running"
-        text="The terminal of its service can run a one-off command in a new task."
+        text="You can run a one-off command in a new task from the service's Terminal tab."
       />
     </Card>
   );

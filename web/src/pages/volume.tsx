@@ -2,25 +2,25 @@
 
 import { setUpBackups } from "../actions/backup-settings";
 import { pruneVolume } from "../actions/node";
-import { argument, backUp, forgetVolume, giveUp } from "../actions/volume";
-import { failOver, goBack, move, reset } from "../actions/volume-data";
+import { argument, backUp, forgetVolume, abortOperation } from "../actions/volume";
+import { failOver, rollBackVolume, move, reset } from "../actions/volume-data";
 import { setSharing } from "../actions/volume-policy";
 import { isNotFound, v1, type V1 } from "../api/client";
 import { bytes, latency, sentence } from "../format";
 import { Conditions } from "../parts/conditions";
 import { Link, nodeLink } from "../parts/links";
-import { BackupList, BackupsCard, CopiesCard, ProofsCard } from "../parts/volume-protection";
+import { BackupList, BackupsCard, CopiesCard, RestoreTestsCard } from "../parts/volume-protection";
 import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
 import { serviceNamed } from "../state/objects";
 import {
   hasLocalData,
-  isHolderLost,
+  isPrimaryLost,
   lacksData,
   stepsOf,
   volumeState,
-  wholeCopies,
+  completeCopies,
 } from "../state/volumes";
 import { Do } from "../ui/action";
 import { Icon } from "../ui/icon";
@@ -42,7 +42,7 @@ export function VolumePage({ name }: { name: string }) {
 }
 
 const Namesakes = ({ name, volumes }: { name: string; volumes: Volume[] }) => (
-  <Page title={name} parents={PARENTS} summary="Several nodes each have a volume of this name.">
+  <Page title={name} parents={PARENTS} summary="Several nodes have a volume with this name.">
     <Card>
       <Table
         rows={volumes}
@@ -84,7 +84,7 @@ function Buttons({ volume }: { volume: Volume }) {
   // Only an operation that is stuck in its last step can be replaced by another.
   if (volume.Operation && volume.Operation.Step !== "activating") return null;
   if (lacksData(volume)) {
-    const hasCopy = wholeCopies(volume).length > 0;
+    const hasCopy = completeCopies(volume).length > 0;
     return (
       <>
         {hasCopy && <Do action={failOver(volume)} primary />}
@@ -108,7 +108,7 @@ function Buttons({ volume }: { volume: Volume }) {
   );
 }
 
-/** The backups come first when they may be the way out. */
+/** The backups come first when they may be the only way to recover. */
 const Sections = ({ volume }: { volume: Volume }) => (
   <>
     {volume.Operation && <Operation volume={volume} operation={volume.Operation} />}
@@ -119,37 +119,37 @@ const Sections = ({ volume }: { volume: Volume }) => (
         <>
           <BackupsCard volume={volume} />
           <CopiesCard volume={volume} />
-          <ProofsCard volume={volume} />
+          <RestoreTestsCard volume={volume} />
         </>
       )}
     </div>
     {!lacksData(volume) && <BackupList volume={volume} />}
-    <SetAside volume={volume} />
+    <RetainedVolumes volume={volume} />
   </>
 );
 
-function wayOut(volume: Volume) {
-  if (wholeCopies(volume).length) return "Then fail over to a standby copy.";
+function recoveryAdvice(volume: Volume) {
+  if (completeCopies(volume).length) return "Then fail over to a standby copy.";
   if (volume.LastBackup) return "Then restore a backup from the list below.";
-  return "The volume has no copy and no known backup, so you may only be able to reset it, which leaves it empty.";
+  return "The volume has no standby copy and no known backup, so you may only be able to reset it, which leaves it empty.";
 }
 
 function News({ volume }: { volume: Volume }) {
   const { Problem, Operation, LastOperation: ended } = volume;
   return (
     <>
-      {isHolderLost(volume) && hasLocalData(volume) && !Operation && (
+      {isPrimaryLost(volume) && hasLocalData(volume) && !Operation && (
         <Note tone="bad">
-          The data is on {volume.Node}, which does not answer. If that machine comes back, the tasks
-          go on and nothing is lost. If you can't wait, make sure that it is switched off.{" "}
-          {wayOut(volume)}
+          The data is on {volume.Node}, which is unreachable. If that node recovers, the tasks
+          resume and nothing is lost. If you can't wait, make sure that it is powered off.{" "}
+          {recoveryAdvice(volume)}
         </Note>
       )}
       <Warnings texts={[Problem]} />
       {ended?.Error && !Operation && (
         <Note tone={volume.AwaitsData ? "bad" : "warn"}>
           The {ended.Kind} did not complete <When time={ended.At} />, and the volume{" "}
-          {volume.AwaitsData ? "has no data" : "stayed as it was"}: <Prose text={ended.Error} />
+          {volume.AwaitsData ? "has no data" : "is unchanged"}: <Prose text={ended.Error} />
         </Note>
       )}
     </>
@@ -162,9 +162,9 @@ function Operation({ volume, operation }: { volume: Volume; operation: V1["Volum
   const aside = (
     <>
       <span class="muted">
-        Began <When time={operation.StartedAt} />
+        Started <When time={operation.StartedAt} />
       </span>
-      {operation.Step !== "activating" && <Do action={giveUp(volume)} />}
+      {operation.Step !== "activating" && <Do action={abortOperation(volume)} />}
     </>
   );
   return (
@@ -203,12 +203,12 @@ function About({ volume }: { volume: Volume }) {
         facts={{
           "Used by": UsedBy.length ? UsedBy.map(userLink) : "No service",
           Stack: Stack && <Link to="stacks" name={Stack} />,
-          Node: nodeLink(volume.NodeID),
+          [hasLocalData(volume) ? "Primary node" : "Node"]: nodeLink(volume.NodeID),
           Size: SizeBytes !== null && bytes(SizeBytes),
           Storage: hasLocalData(volume) ? storage : foreign,
           Writers: Policy.OneWriter ? "Only one is allowed" : "Not limited",
-          "Written together with": Policy.Apart
-            ? "None, because it stands apart"
+          "Consistency group": Policy.Apart
+            ? "None (independent volume)"
             : volume.Together.map((id) => (
                 <Link to="volumes" name={id} text={cluster.value.volume.get(id)?.Name} />
               )),
@@ -217,7 +217,7 @@ function About({ volume }: { volume: Volume }) {
               <When time={ended.At} />
               {ended.StoppedMs > 0 &&
                 ended.Kind !== "failover" &&
-                `, with a stop of ${latency(ended.StoppedMs)}`}
+                `, with ${latency(ended.StoppedMs)} of downtime`}
             </>
           ),
           ID: code(volume.ID),
@@ -227,7 +227,7 @@ function About({ volume }: { volume: Volume }) {
   );
 }
 
-function SetAside({ volume }: { volume: Volume }) {
+function RetainedVolumes({ volume }: { volume: Volume }) {
   const revision = JSON.stringify(volume.Former);
   const { data, error } = useLoad("", () => v1("get", "/set-aside"), { on: [revision] });
   const isNamesake = (it: V1["SetAsideData"]) =>
@@ -240,13 +240,13 @@ function SetAside({ volume }: { volume: Volume }) {
   const pending = volume.Former.filter((it) => it.Kept && !it.Name);
   if (!rows.length && !pending.length) return <Unread error={error} />;
   return (
-    <Card title="Data that is set aside">
+    <Card title="Retained volumes">
       <p class="body muted">
-        This is what the volume held before its data was replaced. No task gets it, and it takes
-        disk space until you remove it.
+        These hold the volume's data from before it was replaced. No task uses them, and they take
+        up disk space until you remove them.
       </p>
       {pending.map((it) => (
-        <Note tone="busy">{it.Node} sets the earlier data aside as soon as it answers.</Note>
+        <Note tone="busy">{it.Node} will retain the previous data as soon as it is reachable.</Note>
       ))}
       <Table
         rows={rows}
@@ -257,12 +257,12 @@ function SetAside({ volume }: { volume: Volume }) {
           {
             title: "Replaced",
             cell: (it) =>
-              it.IsNewer ? "It is not older than the volume" : <When time={it.ReplacedAt} />,
+              it.IsNewer ? "Not older than the current data" : <When time={it.ReplacedAt} />,
           },
           {
             title: "",
             cell: (it) => [
-              <Do action={goBack(volume, it)} />,
+              <Do action={rollBackVolume(volume, it)} />,
               <Do action={pruneVolume(it.NodeID, it.Name)} />,
             ],
           },

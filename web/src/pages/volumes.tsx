@@ -14,7 +14,7 @@ import { Armed, copyLines } from "../parts/volume-protection";
 import { cluster } from "../state/cluster";
 import { useEngine, useLoad } from "../state/load";
 import { graded } from "../state/objects";
-import { hasLocalData, isHolderLost, volumeState } from "../state/volumes";
+import { hasLocalData, isPrimaryLost, volumeState } from "../state/volumes";
 import { Do } from "../ui/action";
 import { Card, Empty, Facts, Loaded, Page } from "../ui/layout";
 import { type Column, Table } from "../ui/table";
@@ -30,14 +30,14 @@ const nameCell = ({ ID, Name, UsedBy }: Volume) => (
 );
 
 function backupCell(volume: Volume) {
-  if (!hasLocalData(volume)) return <span class="muted">Up to its storage</span>;
+  if (!hasLocalData(volume)) return <span class="muted">External storage</span>;
   if (!volume.Policy.Backup) {
     return <Badge {...graded(volume.ID, "not backed up")} />;
   }
   return <LastBackup of={volume} brief />;
 }
 
-function proofCell({ Policy, LastRehearsal, RunningRehearsal, FailedRehearsal }: Volume) {
+function restoreTestCell({ Policy, LastRehearsal, RunningRehearsal, FailedRehearsal }: Volume) {
   if (!Policy.Backup?.Verify) return Policy.Backup && <span class="muted">Not tested</span>;
   return (
     <Latest at={LastRehearsal?.At} running={RunningRehearsal} failed={FailedRehearsal} brief />
@@ -49,7 +49,7 @@ const copiesCell = (volume: Volume) =>
 
 const buttonCell = (volume: Volume) =>
   hasLocalData(volume) &&
-  !isHolderLost(volume) &&
+  !isPrimaryLost(volume) &&
   !volume.Operation && <Do action={volume.Policy.Backup ? backUp(volume) : setUpBackups(volume)} />;
 
 const COLUMNS: Column<Volume>[] = [
@@ -63,8 +63,8 @@ const COLUMNS: Column<Volume>[] = [
     cell: (it) => it.SizeBytes !== null && bytes(it.SizeBytes),
   },
   { title: "Last backup", cell: backupCell },
-  { title: "Last proof", cell: proofCell },
-  { title: "Copies", cell: copiesCell },
+  { title: "Last restore test", cell: restoreTestCell },
+  { title: "Standby copies", cell: copiesCell },
   { title: "", cell: buttonCell },
 ];
 
@@ -120,7 +120,7 @@ function ClusterBackups() {
             <Facts
               facts={{
                 "Last backup": <LastBackup of={it} />,
-                "Last proof": (
+                "Last restore test": (
                   <Latest
                     at={it.ProvedAt}
                     running={it.RunningRehearsal}
@@ -135,7 +135,7 @@ function ClusterBackups() {
             <Empty
               icon="volumes"
               title="Services, secrets and certificates are not backed up"
-              text="If all managers are lost, this backup brings the cluster back. The backups of volumes hold only their data."
+              text="If all managers are lost, you can restore the cluster from this backup. Volume backups contain only the volumes' data."
             />
           )
         }

@@ -103,8 +103,9 @@ function Requests({ app, traffic }: Omit<Props, "state">) {
   if (!sum.requests) {
     return (
       <p class="requests muted">
-        {!traffic && "The requests are not known yet."}
-        {traffic?.Truncated && "It is not among the busiest. Its page shows its requests."}
+        {!traffic && "Request counts are not available yet."}
+        {traffic?.Truncated &&
+          "Only the busiest applications show requests here. Open this one to see its requests."}
         {traffic?.Truncated === false && "No requests in the last hour."}
       </p>
     );
@@ -142,12 +143,12 @@ function Release({ Name, Current }: V1["StackSummary"]) {
   return (
     <>
       <p class="message" title={printable(Release.Message)}>
-        {failure && <b class="verdict warn">{failure}: </b>}
+        {failure && <b class="result warn">{failure}: </b>}
         {printable(Release.Message) || `Version ${Version}`}
       </p>
       <p class="muted details">
         {Release.Commit && <code>{shortCommit(Release) + (Release.Dirty ? "-dirty" : "")}</code>}
-        {Restores && <span>back to version {Restores}</span>}
+        {Restores && <span>rollback to version {Restores}</span>}
         {Author && <span>deployed by {printable(Author)}</span>}
         <When time={CreatedAt} />
         {failure && <a href={href("stacks", Name, "releases")}>Why?</a>}
@@ -184,12 +185,16 @@ function Backup({ app }: { app: Application }) {
       </Fact>
     );
   }
-  const { volume, proof, among } = weakest;
-  const { tone, label } = graded(volume.ID, proof, proof === "proved" ? "ok" : "idle");
+  const { volume, verification, among } = weakest;
+  const { tone, label } = graded(
+    volume.ID,
+    verification,
+    verification === "verified" ? "ok" : "idle",
+  );
   return (
     <Fact name="Backup">
-      <p class={`verdict ${tone}`}>
-        {proof === "proved" ? <Proved by={volume.LastRehearsal} /> : label}
+      <p class={`result ${tone}`}>
+        {verification === "verified" ? <Verified by={volume.LastRehearsal} /> : label}
       </p>
       <p class="muted details">
         <span>
@@ -207,11 +212,11 @@ function Backup({ app }: { app: Application }) {
 }
 
 /** The age of the backup matters, and not that of its test: a restore loses what is newer. */
-const Proved = ({ by }: { by: V1["PassedRehearsal"] | null }) =>
+const Verified = ({ by }: { by: V1["PassedRehearsal"] | null }) =>
   by?.BackupAt ? (
     <>
-      Proved, made <When time={by.BackupAt} />
+      Verified, created <When time={by.BackupAt} />
     </>
   ) : (
-    "An old backup is proved"
+    "An older backup is verified"
   );

@@ -61,7 +61,7 @@ const matches = ({ name, routes }: Application, text: string) =>
 /** What a cluster without applications shows in their place. */
 function FirstSteps() {
   if (!may(ANY_DEPLOYER)) {
-    const text = "Those that you may see appear here as soon as somebody deploys them.";
+    const text = "Applications that you have access to appear here once they are deployed.";
     return (
       <Card>
         <Empty icon="stacks" title="No applications yet" text={text} />
@@ -77,7 +77,7 @@ function FirstSteps() {
           <pre>{EXAMPLE}</pre>
         </li>
         <li>
-          <b>Deploy the file</b> from its folder. This also builds the images that it asks for.
+          <b>Deploy the file</b> from its directory. This also builds any images that it defines.
           <Command line="shoal stack deploy -c compose.yaml shop" />
           {canWrite(ANY_DEPLOYER) && (
             <p class="row">

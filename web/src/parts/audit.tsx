@@ -32,9 +32,9 @@ const TONES = {
 
 /** The codes of errors that don't speak for themselves. */
 const REASONS: Record<string, string> = {
-  failed_precondition: "It was not possible at that time",
+  failed_precondition: "Not possible in the state at that time",
   invalid_argument: "The request was not valid",
-  out_of_date: "Somebody else had just changed it",
+  out_of_date: "Conflicted with a concurrent change",
 };
 
 /** The records of everybody, or of `user`. */
@@ -54,14 +54,14 @@ export function AuditRecords({ user }: { user?: string }) {
   );
   return (
     <Card
-      title={user ? "What it has done" : "Records"}
+      title={user ? "Activity" : "Records"}
       aside={<Choice label="Kind of records" options={options} value={shown} onChange={setShown} />}
     >
       <div class="toolbar">
         {!user && field("user", "User")}
         {field("object", "Object")}
       </div>
-      <Incomplete nodes={records.silent ?? []} />
+      <Incomplete nodes={records.unreachable ?? []} />
       <Loaded from={records}>
         {(rows) => (
           <Table
@@ -69,11 +69,11 @@ export function AuditRecords({ user }: { user?: string }) {
             keyOf={(it) => it.ID}
             empty={{ icon: "audit", title: "No records" }}
             columns={[
-              { title: "What", cell: what },
+              { title: "Action", cell: what },
               { title: "When", cell: (it) => <When time={it.Time} /> },
               { title: "Who", cell: who },
               { title: "Outcome", cell: outcome },
-              { title: "From", class: "wide", cell: (it) => it.Address ?? `${it.Manager} itself` },
+              { title: "From", class: "wide", cell: (it) => it.Address ?? `${it.Manager} (local)` },
             ]}
           />
         )}
@@ -83,7 +83,7 @@ export function AuditRecords({ user }: { user?: string }) {
 }
 
 const who = ({ User, Subject }: AuditRecord) =>
-  printable(Subject ? `${User} (${Subject})` : (User ?? "A stranger"));
+  printable(Subject ? `${User} (${Subject})` : (User ?? "Unauthenticated client"));
 
 const what = (record: AuditRecord) => (
   <>

@@ -1,6 +1,6 @@
-// What the leader has last done for a service by itself.
+// What the leader last did for a service automatically.
 
-import { autoscale, followImage } from "../actions/automation";
+import { autoscale, autoUpdateImage } from "../actions/automation";
 import type { AutomationNote, Service } from "../api/docker";
 import { sentence } from "../format";
 import { isJob, scheduleOf } from "../state/objects";
@@ -30,7 +30,7 @@ export function Automation({ service }: { service: Service }) {
   const actions = (
     <>
       {service.Spec.Mode.Replicated && <Do action={autoscale(service)} />}
-      {(!isJob(service) || scheduleOf(service)) && <Do action={followImage(service)} />}
+      {(!isJob(service) || scheduleOf(service)) && <Do action={autoUpdateImage(service)} />}
     </>
   );
   return (
@@ -38,7 +38,7 @@ export function Automation({ service }: { service: Service }) {
       <Facts
         facts={{
           Autoscaling: line(range && `${range} replicas`, service.Shoal?.Scaling),
-          "Follows its tag": line(period && `Every ${period}`, service.Shoal?.Following),
+          "Automatic image updates": line(period && `Every ${period}`, service.Shoal?.Following),
         }}
       />
     </Card>

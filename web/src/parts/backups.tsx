@@ -11,7 +11,7 @@ type Policy = V1["BackupPolicy"] | V1["ClusterBackupPolicy"];
 
 const DAY_MS = 86_400_000;
 
-/** The conditions that tell of a failed backup, rehearsal or check. */
+/** The conditions that tell of a failed backup, restore test or check. */
 const FAILED_TRIES: V1["Condition"]["Kind"][] = [
   "backup_late",
   "backup_too_small",
@@ -31,13 +31,13 @@ interface Attempts {
   brief?: boolean;
 }
 
-/** The last backup, rehearsal or check that has worked, and what has happened since. */
+/** The last backup, restore test or check that has worked, and what has happened since. */
 export const Latest = ({ at, running, failed, detail, brief }: Attempts) => (
   <>
     <span class="row">
       {at ? <When time={at} /> : !running && !failed && <span class="muted">None yet</span>}
       {detail && <span class="muted">{detail}</span>}
-      {failed && <Badge {...gradedByKind(FAILED_TRIES, "last try failed")} />}
+      {failed && <Badge {...gradedByKind(FAILED_TRIES, "last attempt failed")} />}
       {running && <Badge {...state("busy", "running")} />}
     </span>
     {failed && !brief && <Reason text={failed.Reason} />}
@@ -63,34 +63,34 @@ export function LastBackup({ of, brief }: { of: Backups; brief?: boolean }) {
 
 export function LastCheck({ checks }: { checks: Backups["Checks"] }) {
   const { Last, Running, Failed, Missing, Unknown } = checks;
-  const verdict = Last?.Damage ? (
+  const result = Last?.Damage ? (
     <Badge {...gradedByKind(["repository_damaged"], "damaged")} />
   ) : (
-    "found no damage"
+    "no damage found"
   );
   return (
     <>
-      <Latest at={Last?.At} running={Running} failed={Failed} detail={Last && verdict} />
+      <Latest at={Last?.At} running={Running} failed={Failed} detail={Last && result} />
       {Last?.Damage && <Reason text={Last.Damage} />}
-      {Missing && <Reason text={`The repository lacks ${Missing}.`} />}
-      {Unknown && <Reason text={`The cluster does not remember ${Unknown}.`} />}
+      {Missing && <Reason text={`The repository is missing ${Missing}.`} />}
+      {Unknown && <Reason text={`The backup catalog does not list ${Unknown}.`} />}
     </>
   );
 }
 
 /** How often something is done. Null stands for the daemon's default, which `usual` describes. */
 export const period = (ms: number | null | undefined, usual: string) =>
-  ms == null ? usual : ms ? `Every ${spanText(ms)}` : "Only on request";
+  ms == null ? usual : ms ? `Every ${spanText(ms)}` : "On demand only";
 
 /** The settings that both kinds of backups have, for `Facts`. */
 export function policyFacts(policy: Policy) {
   const [kept, recentMs] = [retentionText(policy), policy.KeepAllForMs ?? DAY_MS];
-  const recent = recentMs ? `, and all of the last ${spanText(recentMs)}` : "";
+  const recent = recentMs ? `, and all from the last ${spanText(recentMs)}` : "";
   return {
     // The address of a repository may hold a password.
     Repository: code(policy.To.replace(/\/\/[^/]*:[^/]*@/, "//")),
     Secret: policy.Secret,
-    Schedule: policy.Schedule ? code(policy.Schedule) : "Only on request",
-    Kept: kept ? sentence(kept + recent) : "All backups",
+    Schedule: policy.Schedule ? code(policy.Schedule) : "On demand only",
+    Retention: kept ? sentence(kept + recent) : "All backups",
   };
 }

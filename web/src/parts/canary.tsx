@@ -8,17 +8,17 @@ import { Table } from "../ui/table";
 import { Link } from "./links";
 import { ErrorShare } from "./route-link";
 
-/** What the page says about a canary, by the leader's verdict. */
+/** What the page says about a canary, by the result of release analysis. */
 const ADVICE = {
   well: [
     "ok",
-    "The canary has answered enough requests, and does no worse than the stable version. You can promote it.",
+    "The canary has served enough requests, and performs no worse than the stable version. You can promote it.",
   ],
   unproven: [
     "busy",
-    "It is too early to tell whether the canary works. It has to be ready, and to answer more requests.",
+    "It is too early to tell whether the canary works. It has to be ready, and to serve more requests.",
   ],
-  failing: ["bad", "The canary is failing. Abort it, so that all visitors get the stable version."],
+  failing: ["bad", "The canary is failing. Abort it, so that all clients get the stable version."],
 } satisfies Record<V1["CanaryHealth"], [Tone, string]>;
 
 export function CanaryAdvice({ health }: { health: V1["CanaryHealth"] }) {
@@ -41,7 +41,7 @@ export const CanaryTable = ({ rows }: { rows: Row[] }) => (
       { title: "Version", cell: (it) => (it.Canary ? "Canary" : "Stable") },
       { title: "Image", class: "wide", cell: (it) => imageName(it.Image) },
       { title: "Ready", class: "number", cell: (it) => `${it.ReadyTasks}/${it.DesiredTasks}` },
-      { title: "Share", class: "number", cell: (it) => `${it.Percent}%` },
+      { title: "Traffic", class: "number", cell: (it) => `${it.Percent}%` },
       { title: "Requests", class: "number", cell: (it) => number(it.Requests) },
       {
         title: "Errors",

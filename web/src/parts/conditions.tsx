@@ -18,7 +18,7 @@ import {
 import { useLoad } from "../state/load";
 import { SEVERITY_TONES } from "../state/objects";
 import { inCluster, isProblem, isStale, reported, status } from "../state/status";
-import { hasLocalData, lacksData } from "../state/volumes";
+import { completeCopies, hasLocalData, lacksData } from "../state/volumes";
 import { Icon } from "../ui/icon";
 import { lazy } from "../ui/lazy";
 import { Command, Prose, When } from "../ui/text";
@@ -26,7 +26,7 @@ import { Command, Prose, When } from "../ui/text";
 type Condition = V1["Condition"];
 
 // It brings the actions of nearly all pages with it.
-const Remedies = lazy(() => import("./remedies"), "Remedies");
+const SuggestedFix = lazy(() => import("./suggested-fix"), "SuggestedFix");
 
 /** No problem is hidden, unless there are so many that drawing them would slow the page down. */
 const FIRST_ROWS = 50;
@@ -43,13 +43,16 @@ function clusterPage(kind: string) {
 }
 
 /** Where to look at a condition, as the text and the address of a link. */
-function details(condition: Condition): [text: string, address: string, isWayOut?: boolean] {
+function details(condition: Condition): [text: string, address: string, isRecovery?: boolean] {
   const { Kind, Subject } = condition;
   const { ID, Name } = Subject;
   // A service that waits for its data is helped on the page of that volume.
   const service = cluster.value.service.get(ID);
   const lost = service && volumesOf(service).filter(hasLocalData).find(lacksData);
-  if (lost) return ["Get the data back", href("volumes", lost.ID), true];
+  if (lost) {
+    const isRecoverable = !!lost.LastBackup || completeCopies(lost).length > 0;
+    return [isRecoverable ? "Recover the data" : "Open the volume", href("volumes", lost.ID), true];
+  }
   const task = cluster.value.task.get(logSource(condition) ?? "");
   if (task) return ["Read the log", href("tasks", task.ID, "logs")];
   if (service && condition.Command.startsWith("shoal requests")) {
@@ -61,7 +64,7 @@ function details(condition: Condition): [text: string, address: string, isWayOut
     case "node":
       return ["Open the node", href("nodes", ID)];
     case "engine":
-      return ["Open the disk", href("nodes", "self")];
+      return ["Show disk usage", href("nodes", "self")];
     case "service":
       return ["crash_loop", "job_failed", "route_failing", "update_rolled_back"].includes(Kind) &&
         condition.Severity !== "notice"
@@ -150,7 +153,7 @@ function Row({ problem, silences }: { problem: Problem; silences?: V1["Silence"]
   const silence = silenceOf(cause, silences);
   const alerting = membersOf(problem).find((it) => isProblem(it) && !silenceOf(it, silences));
   cluster.use();
-  const [text, to, isWayOut] = details(next);
+  const [text, to, isRecovery] = details(next);
   const isHere = href(...address.use()) === to;
   return (
     <li class={SEVERITY_TONES[Severity]}>
@@ -159,11 +162,11 @@ function Row({ problem, silences }: { problem: Problem; silences?: V1["Silence"]
         <div class="row">
           <strong>{kindName(Kind)}</strong>
           <span class="muted">
-            {Severity} · began <When time={Since} />
+            {Severity} · started <When time={Since} />
           </span>
           {silence && (
             <a class="inline" href={href("alerts")}>
-              Its silence ends <When time={silence.Until} />
+              Silence ends <When time={silence.Until} />
             </a>
           )}
         </div>
@@ -175,19 +178,19 @@ function Row({ problem, silences }: { problem: Problem; silences?: V1["Silence"]
         )}
         {effects.length > 0 && <Effects effects={effects} />}
       </div>
-      <div class="remedy">
+      <div class="suggested-fix">
         <div class="row">
           {!isHere && (
             <a
               class={
-                isWayOut && canWrite(toChange(next.Subject.Stack)) ? "button primary" : "details"
+                isRecovery && canWrite(toChange(next.Subject.Stack)) ? "button primary" : "details"
               }
               href={to}
             >
               {text}
             </a>
           )}
-          {canWrite(ANY_DEPLOYER) && !isStale() && <Remedies next={next} alerting={alerting} />}
+          {canWrite(ANY_DEPLOYER) && !isStale() && <SuggestedFix next={next} alerting={alerting} />}
         </div>
         {isUsable(next) && <Command line={next.Command} />}
       </div>

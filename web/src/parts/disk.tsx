@@ -17,11 +17,11 @@ export function Disk({ node }: { node: string }) {
   const disk = useLoad(node, load, { noRetry: true });
   return (
     <>
-      <Card title="Space" aside={<Do action={prune(node)} />}>
+      <Card title="Disk space" aside={<Do action={prune(node)} />}>
         <Loaded from={disk}>{(it) => <Shares disk={it} />}</Loaded>
       </Card>
       {!!disk.data?.Largest.length && (
-        <Card title="The largest">
+        <Card title="Largest items">
           <Table
             rows={disk.data.Largest}
             keyOf={(it) => it.Kind + it.Name}
@@ -55,7 +55,7 @@ function Shares({ disk: { UsedBytes, FreeBytes, Kinds } }: { disk: V1["NodeDisk"
       <div class="body plan">
         <p>
           <b>{bytes(UsedBytes)}</b> used, {bytes(ours)} of it by Shoal.{" "}
-          <span class="muted">{bytes(FreeBytes)} are free.</span>
+          <span class="muted">{bytes(FreeBytes)} is free.</span>
         </p>
         <Meter share={UsedBytes / (UsedBytes + FreeBytes)} />
       </div>

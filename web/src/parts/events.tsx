@@ -95,7 +95,7 @@ function Timeline({ events, search }: { events: Event[]; search: string }) {
           <ul>{all.map(row)}</ul>
         </div>
       ))}
-      {!events.length && <Empty icon="events" title="Nothing has happened in this time" />}
+      {!events.length && <Empty icon="events" title="No events in this time range" />}
       {events.length > 0 && !found.length && <Empty icon="search" title="Nothing matches" />}
       {found.length > limit ? (
         <button class="more" onClick={() => setLimit(2 * limit)}>
@@ -130,7 +130,7 @@ export function Events({ about = {} }: { about?: About }) {
           <Choice label="Which events" options={AMOUNTS} value={amount} onChange={setAmount} />
         </div>
       </div>
-      <Incomplete nodes={events.silent ?? []} />
+      <Incomplete nodes={events.unreachable ?? []} />
       <Loaded from={events}>{(all) => <Timeline events={all} search={search} />}</Loaded>
     </Card>
   );

@@ -7,7 +7,7 @@ import type { Range } from "../range";
 import { href } from "../state/address";
 import { groupBy } from "../state/cluster";
 import { useLoad, useSettled } from "../state/load";
-import { addressOf, outcomeOf, searchQuery, silentNames } from "../state/requests";
+import { addressOf, outcomeOf, searchQuery, unreachableNames } from "../state/requests";
 import { Card, Empty, Incomplete, Loaded, Note, Search, ShowMore } from "../ui/layout";
 import { RangeChoice } from "../ui/range";
 import { Prose, When } from "../ui/text";
@@ -47,11 +47,11 @@ export function FailedRequests(of: { stack?: string; service?: string }) {
       <Loaded from={answer}>
         {(it) => (
           <>
-            <Incomplete nodes={silentNames(it)} />
+            <Incomplete nodes={unreachableNames(it)} />
             <Groups groups={it.Groups} isSought={!!search} />
             {it.LeftOut > 0 && (
               <Note tone="idle">
-                Of {counted(it.LeftOut, "more request")}, only the number was kept.
+                No details were kept for {counted(it.LeftOut, "more request")}.
               </Note>
             )}
           </>
@@ -64,7 +64,7 @@ export function FailedRequests(of: { stack?: string; service?: string }) {
 export const NoRequest = ({ isSought }: { isSought: boolean }) => (
   <Empty
     icon="requests"
-    title={isSought ? "No such request is kept" : "None in this time"}
+    title={isSought ? "No matching request" : "No failed or slow requests in this time range"}
     text="Only the requests to a route that failed or were very slow are kept, for up to a week."
   />
 );
@@ -128,7 +128,7 @@ function Reason({ group }: { group: Group }) {
         </p>
         {earlier.length > 0 && (
           <details class="muted">
-            <summary>Earlier ones</summary>
+            <summary>Earlier requests</summary>
             {earlier.map(({ ID, Time, Path }) => (
               <p key={ID}>
                 <a class="inline" href={href("requests", ID)}>

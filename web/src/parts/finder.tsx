@@ -58,7 +58,7 @@ export function Finder({ pages, onClose }: { pages: Destination[]; onClose(): vo
           onInput={(event) => setQuery({ text: event.currentTarget.value, index: 0 })}
           onKeyDown={key}
         />
-        <ul id="places" role="listbox" aria-label="Places">
+        <ul id="places" role="listbox" aria-label="Results">
           {found.map((place, at) => (
             <li
               id={`place-${at}`}
@@ -71,7 +71,7 @@ export function Finder({ pages, onClose }: { pages: Destination[]; onClose(): vo
             </li>
           ))}
         </ul>
-        {!found.length && <p class="muted body">Nothing has such a name.</p>}
+        {!found.length && <p class="muted body">Nothing matches.</p>}
       </div>
     </Modal>
   );

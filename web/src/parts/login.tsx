@@ -50,11 +50,11 @@ function Ways() {
           </button>
         ))}
         <p class="muted">
-          {data?.length ? "Or, if" : "If"} you have logged in on the command line, this prints a
-          link that logs one browser in:
+          {data?.length ? "Or, if" : "If"} you have logged in on the command line, this command
+          prints a single-use login link:
         </p>
         <Command line="shoal ui --link" />
-        <p class="muted">Without a login, ask an admin of this cluster for an invitation.</p>
+        <p class="muted">If you have no account, ask an admin of this cluster for an invitation.</p>
       </div>
     </Card>
   );
@@ -67,7 +67,7 @@ export const NoGrants = ({ caller }: { caller: V1["Whoami"] }) => (
       <Empty
         icon="secrets"
         title="You have no role yet"
-        text="An admin can give you one. Load this page again afterwards."
+        text="An admin can give you one. Reload this page afterwards."
         command={`shoal user grant ${caller.Name} --role viewer --stack STACK`}
       />
     </Card>

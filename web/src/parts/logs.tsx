@@ -99,7 +99,7 @@ export function Logs({ id, name, source, tail = TAIL_LINES_MAX, ...props }: Logs
   const range = props.range ?? chosen;
   const filter = { ...range, search: useSettled(typed) };
   const { search, since, until } = filter;
-  const { data, error, silent = [], isCut } = useLines(id, source, filter, tail);
+  const { data, error, unreachable = [], isCut } = useLines(id, source, filter, tail);
   const exits = (props.exits ?? []).filter((it) => data && !search && isWithin(range, it.time));
   const probes = useProbeFilter(data ?? [], search);
   const question = [id, search, since, until, probes.areWanted].join();
@@ -125,7 +125,7 @@ export function Logs({ id, name, source, tail = TAIL_LINES_MAX, ...props }: Logs
       </div>
       {download.outcome}
       <Unread error={error} />
-      <Incomplete nodes={silent} />
+      <Incomplete nodes={unreachable} />
       <div class="log" role="group" aria-label="Log" tabIndex={0} {...view.box}>
         {lines.length > limit ? (
           <button class="more" onClick={view.showEarlier}>
@@ -162,7 +162,7 @@ function Nothing({ search, since, until }: LogFilter) {
   if (search) return <Empty icon="search" title="No line matches" />;
   if (!since && !until) return <Empty icon="events" title="No output yet" />;
   const text = "The log of a task that was removed is kept for up to a week.";
-  return <Empty icon="events" title="No output in this time" text={text} />;
+  return <Empty icon="events" title="No output in this time range" text={text} />;
 }
 
 /**

@@ -6,7 +6,7 @@ import type { Task } from "../api/docker";
 import { counted, number, sortedBy } from "../format";
 import { href } from "../state/address";
 import { cluster } from "../state/cluster";
-import { canDie, costs, useNodeLosses } from "../state/node-losses";
+import { canFail, costs, useNodeLosses } from "../state/node-losses";
 import {
   hasEnded,
   nodeName,
@@ -67,7 +67,7 @@ export function ClusterMap() {
               ))}
             </dl>
           )}
-          {canDie(node) && <Risk node={node.ID} loss={losses?.get(node.ID)} />}
+          {canFail(node) && <Risk node={node.ID} loss={losses?.get(node.ID)} />}
           <Tasks tasks={tasks} named={named} pointed={pointed} />
         </article>
       ))}
@@ -82,7 +82,7 @@ export function ClusterMap() {
   );
 }
 
-/** Names every cost of the node's death from which the cluster would not recover by itself. */
+/** Lists the effects of losing the node from which the cluster would not recover automatically. */
 function Risk({ node, loss }: { node: string; loss?: V1["NodeLoss"] }) {
   const grave = loss ? costs(loss).filter((it) => it.tone === "bad") : [];
   const text = grave.map((it) => it.text).join(" ");
@@ -91,7 +91,7 @@ function Risk({ node, loss }: { node: string; loss?: V1["NodeLoss"] }) {
       <a class="risk idle" href={href("nodes", node)}>
         <Icon name="warn" />
         <span>
-          <b>If it dies:</b> <Prose text={text} />
+          <b>If it fails:</b> <Prose text={text} />
         </span>
       </a>
     )

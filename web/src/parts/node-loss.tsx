@@ -1,4 +1,4 @@
-// What the death of a node would cost: for one node in full, and for all nodes side by side.
+// The impact of losing a node: for one node in full, and for all nodes side by side.
 
 import { Plan } from "../actions/plan";
 import { v1 } from "../api/client";
@@ -7,7 +7,7 @@ import { counted, number, sortedBy } from "../format";
 import { href } from "../state/address";
 import { cluster } from "../state/cluster";
 import { useLoad } from "../state/load";
-import { canDie, type Cost, costs, HARMLESS, useNodeLosses } from "../state/node-losses";
+import { canFail, type Cost, costs, HARMLESS, useNodeLosses } from "../state/node-losses";
 import { nodeName, urgency } from "../state/objects";
 import { Icon } from "../ui/icon";
 import { Card, Loaded } from "../ui/layout";
@@ -31,13 +31,13 @@ function Costs({ all, max, more }: { all: Cost[]; max: number; more?: string }) 
             {volume?.CopyNode && (
               <span class="muted">
                 {" "}
-                Its copy on {volume.CopyNode} was made <When time={volume.CopyAsOf} />.
+                Its standby copy on {volume.CopyNode} was updated <When time={volume.CopyAsOf} />.
               </span>
             )}
             {volume?.BackupAt && (
               <span class="muted">
                 {" "}
-                Its last backup was made <When time={volume.BackupAt} />.
+                Its last backup was created <When time={volume.BackupAt} />.
               </span>
             )}
           </span>
@@ -53,14 +53,14 @@ export function NodeLoss({ node }: { node: string }) {
   const loss = useLoad(node, load, { everyMs: 60_000, noRetry: true });
   const all = loss.data ? costs(loss.data) : [];
   return (
-    <Card title="If this node dies" aside={loss.data && <Badge {...(all[0] ?? HARMLESS)} />}>
+    <Card title="If this node fails" aside={loss.data && <Badge {...(all[0] ?? HARMLESS)} />}>
       <Loaded from={loss}>
         {({ Services }) => (
           <div class="body flow">
             <Costs all={all} max={ON_A_PAGE_MAX} />
             {Services.length > 0 && (
               <details>
-                <summary class="muted">Where its tasks would go</summary>
+                <summary class="muted">Where its tasks would be rescheduled</summary>
                 <div class="flow">
                   <Plan plan={{ Services, Warnings: [] }} />
                 </div>
@@ -73,11 +73,13 @@ export function NodeLoss({ node }: { node: string }) {
   );
 }
 
-/** The nodes whose death would cost most come first. */
+/** The nodes whose loss would cost most come first. */
 export function NodeLosses() {
-  const living = sortedBy([...cluster.use().node.values()].filter(canDie), (it) => nodeName(it.ID));
+  const living = sortedBy([...cluster.use().node.values()].filter(canFail), (it) =>
+    nodeName(it.ID),
+  );
   return (
-    <Card title="If a node dies">
+    <Card title="If a node fails">
       <Loaded from={useNodeLosses()}>
         {(losses) => {
           const row = ({ ID }: Node) => {
@@ -94,9 +96,9 @@ export function NodeLosses() {
                 keyOf={(it) => it.id}
                 columns={[
                   { title: "Node", cell: (it) => nodeLink(it.id) },
-                  { title: "At worst", cell: (it) => <Badge {...it.worst} /> },
+                  { title: "Worst case", cell: (it) => <Badge {...it.worst} /> },
                   {
-                    title: "What happens",
+                    title: "Impact",
                     cell: (it) => (
                       <Costs all={it.all} max={IN_A_ROW_MAX} more={href("nodes", it.id)} />
                     ),
@@ -105,8 +107,8 @@ export function NodeLosses() {
               />
               {unasked > 0 && (
                 <p class="toolbar muted">
-                  This list leaves out {counted(unasked, "node")}. The page of each node shows what
-                  its death would cost.
+                  This list leaves out {counted(unasked, "node")}. The page of each node shows the
+                  impact of losing it.
                 </p>
               )}
             </>

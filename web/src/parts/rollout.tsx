@@ -34,7 +34,7 @@ export function Rollout({ service, progress }: { service: Service; progress: Loa
 }
 
 /**
- * The main button takes a failing release back. It goes on only with one that nothing speaks
+ * The main button rolls back a failing release. It continues only one that nothing speaks
  * against.
  */
 function Steering({ service, progress }: { service: Service; progress: Progress }) {
@@ -77,11 +77,11 @@ function Unfinished({ service, progress }: { service: Service; progress: Progres
         <p>
           <Prose text={sentence(Reason || Message)} />{" "}
           <span class="muted">
-            {!Doubt && `· ${Summary} `}· began <When time={StartedAt} />
+            {!Doubt && `· ${Summary} `}· started <When time={StartedAt} />
           </span>
         </p>
         {generation("New", true)}
-        {generation("Earlier", false)}
+        {generation("Previous", false)}
       </div>
       <CanaryTable rows={Versions} />
     </>
@@ -99,7 +99,7 @@ export function Explanation({ service, task }: { service: Service; task?: string
   if (!tasks.length) return <Unread error={error} />;
   const groups = [...groupBy(tasks, (it) => it.Reason).values()].slice(0, REASONS_MAX);
   return (
-    <Card title={tasks.every((it) => it.Recovered) ? "Earlier trouble" : "Why it waits"}>
+    <Card title={tasks.every((it) => it.Recovered) ? "Earlier problems" : "Why tasks are pending"}>
       <div class="body flow">
         {groups.map(([first, ...others]) => (
           <div class="plan">

@@ -77,12 +77,12 @@ export function Runs({ service }: { service: Service }) {
           <Table
             rows={Runs.toReversed()}
             keyOf={(it) => it.Run}
-            empty={{ icon: "jobs", title: "It has not run yet" }}
+            empty={{ icon: "jobs", title: "Not run yet" }}
             columns={[
-              { title: "Run", cell: (it) => `Run ${it.Run}${it.Manual ? ", by hand" : ""}` },
+              { title: "Run", cell: (it) => `Run ${it.Run}${it.Manual ? ", manual" : ""}` },
               { title: "Outcome", cell: (it) => <Badge {...runState(it)} /> },
               { title: "When", cell: (it) => moment(it.StartedAt ?? it.Due) },
-              { title: "Took", class: "number", cell: took },
+              { title: "Duration", class: "number", cell: took },
               { title: "", cell: log },
             ]}
           />

@@ -61,8 +61,8 @@ export function Limits({ service }: { service: Service }) {
     <Card title="Limits" aside={<Do action={editLimits(service)} />}>
       <Facts
         facts={{
-          "Each task may use": resources(Limits) || "All that its node has",
-          "Reserved for each": resources(Reservations) || "Nothing",
+          "Limit per task": resources(Limits) || "Unlimited",
+          "Reservation per task": resources(Reservations) || "None",
         }}
       />
     </Card>

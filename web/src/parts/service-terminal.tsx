@@ -52,7 +52,7 @@ function Chooser({ service }: { service: Service }) {
           <Empty
             icon="containers"
             title="No task is running"
-            text="A shell needs a running task. A one-off command gets a task of its own."
+            text="A shell needs a running task. A one-off command runs in its own task."
           />
         </Card>
       )}

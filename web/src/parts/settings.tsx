@@ -7,6 +7,17 @@ import { ports } from "../state/objects";
 import { Card, Facts } from "../ui/layout";
 import { code } from "../ui/text";
 
+/** Titles for the settings whose labels don't use the standard terms. */
+const SETTING_NAMES: Record<string, string> = {
+  "shoal.apart": "Anti-affinity",
+  "shoal.down-limit": "Node timeout",
+  "shoal.drain-timeout": "Connection draining timeout",
+  "shoal.follow-image": "Automatic image updates",
+  "shoal.judge": "Release analysis",
+  "shoal.near": "Affinity",
+  "shoal.together": "Co-location",
+};
+
 export const labelLines = (labels: Labels) =>
   Object.entries(labels).map(([key, value]) => code(`${key}=${value}`));
 
@@ -55,7 +66,7 @@ export function TaskSettings({ spec, brief }: { spec: TaskSpec; brief?: boolean 
 }
 
 /**
- * The watch has Shoal's own settings as labels, so each of them gets a row here by itself. Routes
+ * The watch has Shoal's own settings as labels, so each gets a row here automatically. Routes
  * have a card.
  */
 export function ServiceSettings({ service }: { service: Service }) {
@@ -66,7 +77,8 @@ export function ServiceSettings({ service }: { service: Service }) {
   };
   const labels = Object.entries(Labels);
   const own = labels.filter(([key]) => key.startsWith("shoal."));
-  const title = (key: string) => sentence(key.slice("shoal.".length).replace(/[.-]/g, " "));
+  const title = (key: string) =>
+    SETTING_NAMES[key] ?? sentence(key.slice("shoal.".length).replace(/[.-]/g, " "));
   return (
     <>
       <Card title="Service">

@@ -31,7 +31,7 @@ const STAGES = {
 };
 
 const RUNS = {
-  unchanged: "The same as before",
+  unchanged: "Unchanged",
   previous: "The previous version",
   new: "The new version",
   both: "Both versions",
@@ -42,7 +42,7 @@ const RUNS = {
 
 const wasReleased = (it: Member) => it.Stage !== "waiting" && it.Stage !== "skipped";
 
-const doubtAbout = ({ Name, Progress }: Member) =>
+const warningAbout = ({ Name, Progress }: Member) =>
   Progress?.Doubt && `\`${Name}\`: ${Progress.Doubt}`;
 
 const memberLink = (it: Member) => (it.ID ? <Link to="services" name={it.Name} /> : it.Name);
@@ -65,7 +65,7 @@ export function StackDeployment({ stack, status }: Props) {
           <Badge {...releaseState(current)} />
           <b>Version {current.Version}</b>
           <span class="muted">
-            began <When time={current.CreatedAt} />
+            started <When time={current.CreatedAt} />
           </span>
         </p>
         {isRunning && !current.RolledBack && (
@@ -77,10 +77,10 @@ export function StackDeployment({ stack, status }: Props) {
         {current.RolledBack && (
           <p>
             <Prose text={cause ? `\`${cause}\` failed.` : "Somebody aborted this deployment."} />{" "}
-            Services that it had not reached yet keep their tasks.
+            Services that were not updated yet keep their tasks.
           </p>
         )}
-        {!current.RolledBack && <Warnings texts={status.Services.map(doubtAbout)} />}
+        {!current.RolledBack && <Warnings texts={status.Services.map(warningAbout)} />}
         {status.Error && (
           <Note tone="bad">
             <Prose text={sentence(status.Error)} />
@@ -99,7 +99,7 @@ function Members({ members }: { members: Member[] }) {
   const rows = members.filter(
     (it) => it.Stage !== "converged" || (it.Standing && it.Standing.Runs !== "unchanged"),
   );
-  const standing = ({ Standing }: Member) =>
+  const running = ({ Standing }: Member) =>
     Standing && <Prose text={[RUNS[Standing.Runs], Standing.Note].filter(Boolean).join(": ")} />;
   return (
     <Table
@@ -111,7 +111,7 @@ function Members({ members }: { members: Member[] }) {
           title: "Stage",
           cell: (it) => <Badge {...STAGES[it.Stage]} />,
         },
-        rows.some((it) => it.Standing) && { title: "Runs", cell: standing },
+        rows.some((it) => it.Standing) && { title: "Running", cell: running },
         {
           title: "Status",
           cell: (it) => it.Stage !== "converged" && <Prose text={sentence(it.Status)} />,
@@ -121,7 +121,7 @@ function Members({ members }: { members: Member[] }) {
   );
 }
 
-/** The main button takes a failing canary back, and promotes only one that has proved itself. */
+/** The main button aborts a failing canary, and promotes only a healthy one. */
 function CanaryButtons({ stack, status }: Props) {
   const health = canaryHealth(status);
   const promote = { ...promoteStack(stack), danger: health === "failing" };
@@ -160,8 +160,8 @@ function CanaryCard({ stack, status, canary }: Props & { canary: V1["StackCanary
       <div class="body flow">
         <CanaryAdvice health={canaryHealth(status)} />
         <p>
-          Version {status.Versions.at(-1)?.Version} of the stack is tried on {canary.Percent}% of
-          the requests.
+          Version {status.Versions.at(-1)?.Version} of the stack receives {canary.Percent}% of the
+          requests.
         </p>
       </div>
       <CanaryTable rows={rows} />

@@ -35,8 +35,8 @@ const LOOSE_ROWS_MAX = 3;
 const FIRST_NEIGHBOURS = 4;
 
 /** In pixels. The heights count from the top of a row. */
-const LANE_WIDTH = 10;
-const ARROW_ROOM = 14;
+const TRACK_WIDTH = 10;
+const ARROW_WIDTH = 14;
 const INCOMING_HEIGHT = 42;
 const OUTGOING_HEIGHT = 56;
 
@@ -85,11 +85,11 @@ export function StackPicture({ stack, services, members, traffic, ...props }: Pr
   const used = new Set(services.flatMap(mountedBy));
   const unused = volumes.filter((it) => it.Stack === stack && !used.has(it));
   const lines = linesBetween(rows.map(nameOf), dependencies);
-  const lanes = Math.max(0, ...lines.map((it) => it.lane + 1));
-  const gutter = lanes && ARROW_ROOM + lanes * LANE_WIDTH;
+  const tracks = Math.max(0, ...lines.map((it) => it.track + 1));
+  const gutter = tracks && ARROW_WIDTH + tracks * TRACK_WIDTH;
   if (!services.length && !unused.length) return null;
   return (
-    <Card title="Services" aside={lanes > 0 && <Legend />}>
+    <Card title="Services" aside={tracks > 0 && <Legend />}>
       <div class="picture" style={{ "--gutter": `${gutter}px` }}>
         <ul onPointerLeave={() => setPointed(undefined)}>
           {rows.map((service, row) => (
@@ -129,8 +129,8 @@ const Legend = () => (
 /** The pieces of all lines that touch or pass one row. Those of the `pointed` row stand out. */
 function Lines(props: { lines: Line[]; row: number; pointed?: number; gutter: number }) {
   const { lines, row, pointed = -1, gutter } = props;
-  const piece = ({ from, to, lane }: Line) => {
-    const x = gutter - ARROW_ROOM - lane * LANE_WIDTH;
+  const piece = ({ from, to, track }: Line) => {
+    const x = gutter - ARROW_WIDTH - track * TRACK_WIDTH;
     const top = row === from[0] ? OUTGOING_HEIGHT : 0;
     return (
       <g class={to === pointed || from.includes(pointed) ? "pointed" : undefined}>
@@ -234,7 +234,7 @@ function Addresses(props: { service: Service; traffic?: Traffic; routes: Route[]
   ));
   const ports = (service.Endpoint.Ports ?? []).map(({ PublishedPort, TargetPort, Protocol }) => (
     <Box icon="networks" name={<b>{PublishedPort ? `Port ${PublishedPort}` : "A free port"}</b>}>
-      leads to {TargetPort}/{Protocol}
+      forwards to {TargetPort}/{Protocol}
     </Box>
   ));
   return (

@@ -51,7 +51,7 @@ export function ServiceTable({ services, filter }: { services: Service[]; filter
       empty={{
         icon: "services",
         title: "No services yet",
-        text: "A service keeps a number of containers running, on whichever nodes have room.",
+        text: "A service keeps a number of containers running, on whichever nodes have capacity.",
         command: ifAllowed(
           "admin",
           "shoal svc create --name web --replicas 3 --publish 80:80 nginx",

@@ -44,8 +44,8 @@ export function Terminal({ target, words = shellIn(target) }: Props) {
       <div class="toolbar">
         <Command line={`shoal ${shellWords(words)}`} />
         <span class={ended === undefined ? "muted wide" : "muted"} role="status">
-          {ended === undefined ? "Shift+Tab leaves the terminal" : `The ${program} has ended`}
-          {typeof ended === "number" && ` with ${ended}`}
+          {ended === undefined ? "Shift+Tab leaves the terminal" : `The ${program} exited`}
+          {typeof ended === "number" && ` with code ${ended}`}
         </span>
         {ended !== undefined && program === "shell" && (
           <button onClick={() => setAttempt(attempt + 1)}>New shell</button>

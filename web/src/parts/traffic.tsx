@@ -65,7 +65,7 @@ export function TrafficCard({ services, marks, failures = href("requests") }: Pr
 }
 
 function versionName(version: Series["Version"]) {
-  if (version == null) return "Answered by the proxy";
+  if (version == null) return "Served by the proxy";
   return version ? `Tasks of v${version}` : "Earlier tasks";
 }
 
@@ -80,7 +80,7 @@ interface ChartsProps {
 function Charts({ answer, nameOf, marks, palette }: ChartsProps) {
   const { Times, StepSeconds, Series } = answer;
   const all = sumTraffic(answer);
-  if (!all.requests) return <Empty icon="routes" title="No requests in this time" />;
+  if (!all.requests) return <Empty icon="routes" title="No requests in this time range" />;
 
   const names = [...new Set(Series.map(nameOf))].sort(naturally);
   const parts =
@@ -105,13 +105,13 @@ function Charts({ answer, nameOf, marks, palette }: ChartsProps) {
       <Chart
         {...common}
         title="Requests per minute"
-        summary={`${number(all.requests)} in all`}
+        summary={`${number(all.requests)} in total`}
         lines={rates}
         format={(rate) => number(Number(rate.toFixed(rate < 10 ? 1 : 0)))}
       />
       <Chart
         {...common}
-        title="Errors (5xx or no answer)"
+        title="Errors (5xx or no response)"
         summary={<ErrorShare of={all} />}
         lines={shares}
         format={(value) => percent(value / 100)}

@@ -46,7 +46,7 @@ export function Usage(props: Props) {
           <>
             <Incomplete nodes={history.SilentNodes.map((it) => it.Name || "the other nodes")} />
             {latest(history.Total, "MemoryBytes") === undefined ? (
-              <Empty icon="events" title="Nothing was recorded in this time" />
+              <Empty icon="events" title="No data in this time range" />
             ) : (
               <Charts {...props} history={history} />
             )}
@@ -86,7 +86,7 @@ function Charts({ history, of, marks, palette, limits }: Props & { history: V1["
     <div class="charts">
       <Chart
         {...common}
-        title="CPU, of one core"
+        title="CPU (% of one core)"
         lines={parts("MilliCPUs", NanoCPUs)}
         limit={NanoCPUs / 1e6}
         format={cores}

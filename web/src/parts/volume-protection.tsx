@@ -1,8 +1,8 @@
-// What protects a volume: its backups, their proofs and checks, and its standby copies.
+// What protects a volume: its backups, their restore tests and checks, and its standby copies.
 
 import { endBackups, setUpBackups } from "../actions/backup-settings";
-import { checkRepository, giveUp, rehearse, toChangeVolume } from "../actions/volume";
-import { DOUBTS, restore } from "../actions/volume-data";
+import { checkRepository, abortOperation, testRestore, toChangeVolume } from "../actions/volume";
+import { CATALOG_WARNINGS, restore } from "../actions/volume-data";
 import { setUpCopies } from "../actions/volume-policy";
 import { canWrite, v1, type V1 } from "../api/client";
 import { bytes, latency, moment } from "../format";
@@ -23,7 +23,7 @@ export function BackupsCard({ volume }: { volume: Volume }) {
   const isRunning = !volume.Operation && (volume.RunningBackup ?? volume.Checks.Running);
   const aside = (
     <>
-      {isRunning && <Do action={giveUp(volume)} />}
+      {isRunning && <Do action={abortOperation(volume)} />}
       <Do action={setUpBackups(volume)} />
       {policy && <Do action={endBackups(volume)} />}
     </>
@@ -35,25 +35,25 @@ export function BackupsCard({ volume }: { volume: Volume }) {
           facts={{
             "Last backup": <LastBackup of={volume} />,
             ...policyFacts(policy),
-            "Runs before": code(policy.Before),
-            "Runs after": code(policy.After),
+            "Pre-backup command": code(policy.Before),
+            "Post-backup command": code(policy.After),
           }}
         />
       ) : (
         <Empty
           icon="volumes"
           title="This volume is not backed up"
-          text="Only a backup brings the data back after a mistake, or after the loss of all machines."
+          text="Without a backup, you can't recover the data after a mistake or the loss of all machines."
         />
       )}
     </Card>
   );
 }
 
-export function ProofsCard({ volume }: { volume: Volume }) {
+export function RestoreTestsCard({ volume }: { volume: Volume }) {
   const {
     Policy,
-    LastRehearsal: proof,
+    LastRehearsal: passed,
     RunningRehearsal: running,
     FailedRehearsal: failed,
   } = volume;
@@ -61,42 +61,42 @@ export function ProofsCard({ volume }: { volume: Volume }) {
   if (!policy) return null;
   const aside = (
     <>
-      {policy.Verify && <Do action={rehearse(volume)} />}
+      {policy.Verify && volume.LastBackup && <Do action={testRestore(volume)} />}
       <Do action={checkRepository(volume)} />
     </>
   );
-  const detail = proof && `on ${proof.Node}, in ${latency(proof.TookMs)}`;
-  const proved = proof && (
+  const detail = passed && `on ${passed.Node}, in ${latency(passed.TookMs)}`;
+  const verified = passed && (
     <span class="row">
-      {code(snapshotId(proof.Snapshot))}
-      {proof.BackupAt && (
+      {code(snapshotId(passed.Snapshot))}
+      {passed.BackupAt && (
         <span class="muted">
-          made <When time={proof.BackupAt} />
+          created <When time={passed.BackupAt} />
         </span>
       )}
     </span>
   );
   return (
-    <Card title="Proofs and checks" aside={aside}>
+    <Card title="Restore tests and checks" aside={aside}>
       <Facts
         facts={{
-          "Last proof": policy.Verify ? (
-            <Latest at={proof?.At} {...{ running, failed, detail }} />
+          "Last restore test": policy.Verify ? (
+            <Latest at={passed?.At} {...{ running, failed, detail }} />
           ) : (
-            "Nothing proves that a backup comes back. For that, give the backups a command that tests the restored data."
+            "Backups are not verified. To verify them, add a restore test command to the backup settings."
           ),
-          "Proved backup": policy.Verify && proved,
+          "Verified backup": policy.Verify && verified,
           "Test command": code(policy.Verify),
-          Rehearsals: policy.Verify && period(policy.VerifyEveryMs, "Every day"),
+          "Restore tests": policy.Verify && period(policy.VerifyEveryMs, "Every day"),
           "Last check": <LastCheck checks={volume.Checks} />,
-          Checks: period(policy.CheckEveryMs, "Every week"),
+          "Repository checks": period(policy.CheckEveryMs, "Every week"),
         }}
       />
     </Card>
   );
 }
 
-/** Whether the leader would fail over by itself. Nothing, if the settings don't ask for that. */
+/** Whether the leader would fail over automatically. Empty unless that is configured. */
 export const Armed = ({ volume: { Policy, FailoverArmed } }: { volume: Volume }) =>
   !!Policy.Copies?.FailoverWithinMs && (
     <Badge
@@ -113,7 +113,7 @@ export function copyLines({ Copies, Policy }: Volume, brief = false) {
     <>
       <span class="row">
         {nodeLink(NodeID)}
-        <span class="muted">{AsOf ? <When time={AsOf} /> : "not whole yet"}</span>
+        <span class="muted">{AsOf ? <When time={AsOf} /> : "first copy not finished"}</span>
         {Problem && <Badge {...gradedByKind(["copy_late"], "stuck")} />}
       </span>
       {Problem && !brief && <Reason text={Problem} />}
@@ -132,7 +132,7 @@ export function CopiesCard({ volume }: { volume: Volume }) {
         <Facts
           facts={{
             Copies: copyLines(volume),
-            "Changes are sent": period(policy.EveryMs, "Every minute"),
+            "Copy interval": period(policy.EveryMs, "Every minute"),
             "Size limit": !!policy.SizeBytes && bytes(policy.SizeBytes),
             Bandwidth: !!policy.BytesPerSecond && `At most ${bytes(policy.BytesPerSecond)}/s`,
             Failover: policy.FailoverWithinMs
@@ -141,15 +141,15 @@ export function CopiesCard({ volume }: { volume: Volume }) {
                   <Armed volume={volume} />,
                   volume.FailoverObstacle && <Reason text={volume.FailoverObstacle} />,
                 ]
-              : "Only when you ask for it",
-            "Short of room": volume.Shortages.map((text) => <Reason text={text} />),
+              : "Manual only",
+            "Low disk space": volume.Shortages.map((text) => <Reason text={text} />),
           }}
         />
       ) : (
         <Empty
           icon="nodes"
-          title="No other node has a copy"
-          text={`If ${volume.Node} dies, the tasks wait until it is back${volume.LastBackup ? " or you have restored a backup" : ""}.`}
+          title="This volume has no standby copies"
+          text={`If ${volume.Node} fails, the tasks wait until it recovers${volume.LastBackup ? " or you restore a backup" : ""}.`}
         />
       )}
     </Card>
@@ -164,10 +164,10 @@ export function BackupList({ volume }: { volume: Volume }) {
   return hasRepository && canWrite(toChangeVolume(volume)) && <Listed volume={volume} />;
 }
 
-const STANDINGS = {
-  older: "before the record",
-  unrecorded: "not recorded",
-  foreign: "another volume's",
+const CATALOG_LABELS = {
+  older: "older than the catalog",
+  unrecorded: "not in the catalog",
+  foreign: "from another volume",
 };
 
 function Listed({ volume }: { volume: Volume }) {
@@ -177,19 +177,19 @@ function Listed({ volume }: { volume: Volume }) {
   const key = `${volume.ID} ${volume.Policy.Backup?.To}`;
   const backups = useLoad(key, load, { on: [volume.LastBackup?.ID], noRetry: true });
   const time = ({ At, Standing, Accepted }: V1["ListedBackup"]) => (
-    <span class="row" title={DOUBTS[Standing]}>
+    <span class="row" title={CATALOG_WARNINGS[Standing]}>
       {moment(At)}
       {Accepted && <Badge {...state("idle", "accepted")} />}
       {Standing !== "known" && !Accepted && (
-        <Badge {...state(Standing === "older" ? "idle" : "warn", STANDINGS[Standing])} />
+        <Badge {...state(Standing === "older" ? "idle" : "warn", CATALOG_LABELS[Standing])} />
       )}
     </span>
   );
-  const proved = volume.LastRehearsal?.Snapshot;
+  const verified = volume.LastRehearsal?.Snapshot;
   const snapshot = ({ Snapshot }: V1["ListedBackup"]) => (
     <span class="row">
       {code(snapshotId(Snapshot))}
-      {proved && Snapshot.startsWith(proved) && <Badge {...state("ok", "proved")} />}
+      {verified && Snapshot.startsWith(verified) && <Badge {...state("ok", "verified")} />}
     </span>
   );
   return (
@@ -204,7 +204,7 @@ function Listed({ volume }: { volume: Volume }) {
               { title: "Time", cell: time },
               { title: "Age", class: "wide", cell: (it) => <When time={it.At} /> },
               { title: "Snapshot", cell: snapshot },
-              { title: "Made on", class: "wide", cell: (it) => it.Host },
+              { title: "Created on", class: "wide", cell: (it) => it.Host },
               {
                 title: "Size",
                 class: "number",

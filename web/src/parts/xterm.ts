@@ -31,7 +31,7 @@ export function openShell(
   terminal.loadAddon(fit);
   terminal.open(element);
   fit.fit();
-  // The shell needs Tab, so Shift+Tab is the keyboard's way out.
+  // The shell needs Tab, so Shift+Tab moves the focus out of the terminal.
   terminal.attachCustomKeyEventHandler((event) => !(event.key === "Tab" && event.shiftKey));
 
   let backlog = 0;

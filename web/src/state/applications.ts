@@ -117,7 +117,7 @@ export function applicationState(app: Application): State {
   const [problem] = app.problems;
   if (problem?.Severity === "critical") return state("bad", outageOf(app, wanted));
   if (problem) {
-    return state("warn", unready || wanted.some(lacksReplicas) ? "degraded" : "needs a look");
+    return state("warn", unready || wanted.some(lacksReplicas) ? "degraded" : "needs attention");
   }
   if (app.summary?.Removing) return state("idle", "being removed");
   const activity = activityOf(app, servers);
@@ -141,7 +141,7 @@ export function useApplications(stacks: Loading<V1["StackSummary"][]>) {
   const { service, volume } = cluster.use();
   status.use();
   const [routes, traffic] = [useRoutes(), useTraffic()];
-  // Without its routes, an application might look well although no visitor reaches it.
+  // Without its routes, an application might look well although no client reaches it.
   const stateOf = (app: Application) => {
     const known = applicationState(app);
     return routes.error && known.tone === "ok" ? state("idle", "unknown") : known;
@@ -203,39 +203,40 @@ const isMissed = ({ routes, volumes }: Application, { ID, Spec }: Service) =>
     (mount) => !mount.ReadOnly && volumes.some((it) => it.Name === mount.Source),
   );
 
-/** How far a volume's data is known to come back, from the worst to the best. */
-const PROOFS = [
+/** How certain it is that a volume's data can be restored, from the worst to the best. */
+const VERIFICATIONS = [
   "no backup",
   "backup failed",
   "no backup yet",
-  "proof failed",
-  "never proved",
-  "proved",
+  "restore test failed",
+  "not verified",
+  "verified",
   "turned off",
 ] as const;
 
-export type Proof = (typeof PROOFS)[number];
+export type Verification = (typeof VERIFICATIONS)[number];
 
-function proofOf(volume: V1["Volume"], isPreview: boolean): Proof {
+function verificationOf(volume: V1["Volume"], isPreview: boolean): Verification {
   if (!volume.Policy.Backup) {
     return isPreview || volume.Declared.Off?.includes("backups") ? "turned off" : "no backup";
   }
   if (volume.FailedBackup) return "backup failed";
   if (!volume.LastBackup) return "no backup yet";
-  if (volume.FailedRehearsal) return "proof failed";
-  return volume.LastRehearsal ? "proved" : "never proved";
+  if (volume.FailedRehearsal) return "restore test failed";
+  return volume.LastRehearsal ? "verified" : "not verified";
 }
 
-/** The volume whose data is least sure to come back, and how many volumes were compared. */
+/** The volume whose data is least certain to be restorable, and how many volumes were compared. */
 export function weakestBackup({ volumes, summary }: Application) {
   const all = volumes
     .filter(hasLocalData)
-    .map((volume) => ({ volume, proof: proofOf(volume, !!summary?.ExpiresAt) }));
-  const provedMs = ({ LastRehearsal }: V1["Volume"]) =>
+    .map((volume) => ({ volume, verification: verificationOf(volume, !!summary?.ExpiresAt) }));
+  const verifiedMs = ({ LastRehearsal }: V1["Volume"]) =>
     Date.parse(LastRehearsal?.BackupAt ?? "") || 0;
   all.sort(
     (a, b) =>
-      PROOFS.indexOf(a.proof) - PROOFS.indexOf(b.proof) || provedMs(a.volume) - provedMs(b.volume),
+      VERIFICATIONS.indexOf(a.verification) - VERIFICATIONS.indexOf(b.verification) ||
+      verifiedMs(a.volume) - verifiedMs(b.volume),
   );
   return all[0] && { ...all[0], among: all.length };
 }

@@ -9,7 +9,7 @@ type Condition = V1["Condition"];
 export interface Problem extends Pick<Condition, "Severity"> {
   cause: Condition;
   effects: Condition[];
-  /** The condition whose command and cure come first. */
+  /** The condition whose command and suggested fix come first. */
   next: Condition;
 }
 
@@ -46,7 +46,7 @@ export function narrowed(problems: Problem[], isOwn: (condition: Condition) => b
     const { cause, next } = problem;
     const effects = gravestFirst(problem.effects.filter(isOwn));
     const helps = next === cause || isOwn(next);
-    // A stale DNS record stands in for its removed node, whose other effects may be a stranger's.
+    // A stale DNS record stands in for its removed node, whose other effects may be unrelated.
     if (isOwn(cause) && cause.Affects?.length && cause.Subject.Kind === "cluster") {
       return { ...problem, effects, next: helps ? next : cause };
     }
@@ -58,8 +58,28 @@ export function narrowed(problems: Problem[], isOwn: (condition: Condition) => b
   return gravestFirst(own);
 }
 
+/** Titles for the kinds whose stable names don't use the standard terms. */
+const KIND_NAMES: Record<string, string> = {
+  backup_late: "Backup overdue",
+  backup_split: "Backups not crash-consistent",
+  cluster_rehearsal_failed: "Cluster restore test failed",
+  copies_split: "Standby copies not crash-consistent",
+  copy_late: "Standby copy overdue",
+  copy_unknown: "Unknown standby copy",
+  dns_name_taken: "DNS name in use",
+  floating_address_failing: "Floating IP failing",
+  port_taken: "Port in use",
+  project_files_written: "Uploaded bind mount modified",
+  quorum_fragile: "Quorum at risk",
+  rehearsal_failed: "Restore test failed",
+  route_unanswered: "Route not responding",
+  volume_in_doubt: "Conflicting volume data",
+  volume_room_low: "Volume low on space",
+  writes_set_aside: "Data retained after failover",
+};
+
 export const kindName = (kind: string) =>
-  sentence(kind.replaceAll("_", " ").replace(/^dns\b/, "DNS"));
+  KIND_NAMES[kind] ?? sentence(kind.replaceAll("_", " ").replace(/^dns\b/, "DNS"));
 
 /** The id of the task whose log the condition's command reads. */
 export const logSource = ({ LogTask }: Condition) => LogTask;

@@ -12,7 +12,7 @@ interface Entries {
   "/audit": V1["AuditRecord"];
 }
 
-/** The node from which an entry has come, which is therefore not silent. */
+/** The node from which an entry has come, which is therefore reachable. */
 const origin = (entry: Entries[keyof Entries]) =>
   "Manager" in entry ? entry.Manager : entry.Scope === "local" && entry.Node;
 
@@ -21,27 +21,28 @@ export function useJournal<R extends keyof Entries>(
   route: R,
   query: Call<"get", R>["query"] & { tail: number; until?: string },
 ) {
-  const [shown, setShown] = useState<Loading<Entries[R][]> & { silent?: string[] }>({});
+  const [shown, setShown] = useState<Loading<Entries[R][]> & { unreachable?: string[] }>({});
   useEffect(() => {
     let entries: Entries[R][] = [];
     let [synced, stopped] = [false, false];
-    const silent = new Set<string>();
+    const unreachable = new Set<string>();
     const show = throttled(250, () => {
       entries = entries.slice(-query.tail);
-      if (synced && !stopped) setShown({ data: entries.toReversed(), silent: [...silent] });
+      if (synced && !stopped)
+        setShown({ data: entries.toReversed(), unreachable: [...unreachable] });
     });
     setShown({});
     const stop = follow<keyof Entries>(route, () => ({ query: { ...query, follow: true } }), {
       open() {
         [entries, synced] = [[], false];
-        silent.clear();
+        unreachable.clear();
       },
       line(line) {
         if (line.Type === "synced") synced = true;
-        else if (line.Type === "silent") silent.add(line.Value.Node);
+        else if (line.Type === "silent") unreachable.add(line.Value.Node);
         else {
           entries.push(line.Value as Entries[R]);
-          if (synced) silent.delete(origin(line.Value) || "");
+          if (synced) unreachable.delete(origin(line.Value) || "");
         }
         // Nothing is added to a range that is over, so it is not asked for again.
         if (synced && Date.parse(query.until ?? "") <= Date.now()) stop();

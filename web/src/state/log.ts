@@ -16,7 +16,7 @@ export const byTime = (a: LogLine, b: LogLine) => (a.time < b.time ? -1 : +(a.ti
 
 interface Shown extends Loading<Numbered[]> {
   /** The nodes whose lines are missing. */
-  silent?: string[];
+  unreachable?: string[];
   /** The range may have earlier lines than these. */
   isCut?: boolean;
 }
@@ -28,12 +28,12 @@ export function useLines(key: string, source: LogSource, filter: LogFilter, tail
     const follow = !filter.until;
     let lines: Numbered[] = [];
     let [count, stopped] = [0, false];
-    const silent = new Set<string>();
+    const unreachable = new Set<string>();
     const counts = new Map<string | undefined, number>();
     const trim = () => (lines = lines.sort(byTime).slice(-KEPT_LINES_MAX));
     const draw = throttled(DRAW_GAP_MS, () => {
       const isCut = count > KEPT_LINES_MAX || [...counts.values()].some((it) => it >= tail);
-      if (!stopped) setShown({ data: [...trim()], silent: [...silent], isCut });
+      if (!stopped) setShown({ data: [...trim()], unreachable: [...unreachable], isCut });
     });
     setShown({});
     const stop = source(
@@ -41,7 +41,7 @@ export function useLines(key: string, source: LogSource, filter: LogFilter, tail
       {
         open() {
           [lines, count] = [[], 0];
-          silent.clear();
+          unreachable.clear();
           counts.clear();
           if (follow) setTimeout(draw, DRAW_GAP_MS);
         },
@@ -49,11 +49,11 @@ export function useLines(key: string, source: LogSource, filter: LogFilter, tail
           // A hidden tab gets messages, but hardly any timers.
           if (lines.push({ ...line, key: count++ }) > 2 * KEPT_LINES_MAX) trim();
           counts.set(line.source, (counts.get(line.source) ?? 0) + 1);
-          silent.delete(line.node ?? "");
+          unreachable.delete(line.node ?? "");
           draw();
         },
-        silent(node) {
-          silent.add(node);
+        unreachable(node) {
+          unreachable.add(node);
           draw();
         },
         broken: (error) => setShown((old) => ({ ...old, error })),
@@ -90,11 +90,14 @@ export function readFile(source: LogSource, filter: LogFilter, charsMax = FILE_C
           const line = `${time} ${source ? `${source} | ` : ""}${uncoloured(text)}\n`;
           if ((chars += line.length) <= charsMax) return void lines.push(line);
           const when = new Date(time).toLocaleString();
-          gaps.add(`The file is full and ends at ${when}. Download the rest as a later range.`);
+          gaps.add(
+            `The file reached its size limit, and ends at ${when}. Download the rest as a later range.`,
+          );
           stop();
           done();
         },
-        silent: (node) => gaps.add(`The lines of node ${node} are missing, as it did not answer.`),
+        unreachable: (node) =>
+          gaps.add(`The lines of node ${node} are missing, because it did not respond.`),
         broken: reject,
         done,
       },

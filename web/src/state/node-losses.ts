@@ -1,4 +1,4 @@
-// What the death of each node would cost. The leader simulates each one, so the page asks
+// The impact of losing each node. The leader simulates each one, so the page asks
 // sparingly.
 
 import { hasRole, v1, type V1 } from "../api/client";
@@ -25,14 +25,14 @@ type Losses = Map<string, V1["NodeLoss"]>;
 let last: { losses: Losses; restsUntilMs: number } | undefined;
 
 /** The leader has no answer for a node that is down already. */
-export const canDie = (node: Node) => node.Status.State === "ready";
+export const canFail = (node: Node) => node.Status.State === "ready";
 
 /** Managers and nodes with data come first, because their loss costs most. */
 function chosenNodes() {
   const { node, volume } = cluster.value;
-  const holders = new Set(Array.from(volume.values(), (it) => it.NodeID));
-  const weight = (it: Node) => +holders.has(it.ID) + +!!it.ManagerStatus;
-  return sortedBy([...node.values()].filter(canDie), (it) => nodeName(it.ID))
+  const primaries = new Set(Array.from(volume.values(), (it) => it.NodeID));
+  const weight = (it: Node) => +primaries.has(it.ID) + +!!it.ManagerStatus;
+  return sortedBy([...node.values()].filter(canFail), (it) => nodeName(it.ID))
     .sort((a, b) => weight(b) - weight(a))
     .slice(0, NODES_MAX);
 }
@@ -51,13 +51,13 @@ async function round(signal: AbortSignal): Promise<Losses> {
 
 /** Only admins may ask. For everybody else the answer is empty. */
 export function useNodeLosses(): Loading<Losses> {
-  const living = [...cluster.use().node.values()].filter(canDie).length;
+  const living = [...cluster.use().node.values()].filter(canFail).length;
   const load = async (signal: AbortSignal): Promise<Losses> =>
     hasRole("admin") ? round(signal) : new Map();
   return useLoad("", load, { on: [living], everyMs: EVERY_MS, noRetry: true });
 }
 
-/** One consequence of a node's death. Its label says it in a few words. */
+/** One consequence of a node's failure. Its label says it in a few words. */
 export interface Cost extends State {
   /** A sentence, with names in backticks. */
   text: string;
@@ -72,13 +72,21 @@ function volumeCost(volume: V1["LostVolume"]): Cost {
     volume,
   });
   if (volume.FailoverNode) {
-    return cost("ok", "would fail over", `would fail over to \`${volume.FailoverNode}\` by itself`);
+    return cost(
+      "ok",
+      "would fail over",
+      `would fail over to \`${volume.FailoverNode}\` automatically`,
+    );
   }
   if (volume.CopyNode)
-    return cost("warn", "would need a failover", "would wait until you fail it over");
+    return cost("warn", "would need a failover", "would be unavailable until you fail it over");
   if (volume.BackupAt)
-    return cost("warn", "would need a restore", "would wait until you restore it");
-  return cost("bad", "would lose data", "would be lost, because it has no copy and no backup");
+    return cost("warn", "would need a restore", "would be unavailable until you restore it");
+  return cost(
+    "bad",
+    "would lose data",
+    "would be lost, because it has no standby copy and no backup",
+  );
 }
 
 function serviceCost({ Name, Tasks, ServingMin }: V1["ServicePlan"]): Cost[] {
@@ -87,7 +95,9 @@ function serviceCost({ Name, Tasks, ServingMin }: V1["ServicePlan"]): Cost[] {
     { ...state(tone, label), text: `\`${Name}\` ${what}.` },
   ];
   if (ServingMin !== 0) {
-    return has("wait") ? cost("warn", "fewer replicas", "would stay short of replicas") : [];
+    return has("wait")
+      ? cost("warn", "fewer replicas", "would keep running with fewer replicas")
+      : [];
   }
   if (!has("move")) return [];
   const rest = has("wait") ? "some of its replicas have" : "it has";
@@ -100,7 +110,7 @@ function lastingOutage(services: V1["ServicePlan"][]): Cost[] {
     .filter((it) => it.ServingMin === 0 && !it.Tasks.some((task) => task.Step === "move"))
     .map((it) => `\`${it.Name}\``);
   const text = `${names.join(", ")} would go down, and stay down.`;
-  return names.length ? [{ ...state("bad", "lasting outage"), text }] : [];
+  return names.length ? [{ ...state("bad", "extended outage"), text }] : [];
 }
 
 function stateCost({ StateBackupAt }: V1["NodeLoss"]): Cost {
@@ -119,11 +129,11 @@ export function costs(loss: V1["NodeLoss"]): Cost[] {
   const quorum = {
     ...state("bad", "no leader"),
     text: loss.OnlyNode
-      ? "It is the only server, so nothing would run until it is back or replaced."
+      ? "It is the only node, so nothing would run until it is back or replaced."
       : `${cause}, so nothing could be deployed, and no lost task would be replaced.`,
   };
   const shortages = loss.Services.filter((it) => it.Shortage).map(({ Name }) => ({
-    ...state("warn", "short of memory"),
+    ...state("warn", "low memory"),
     text: `\`${Name}\` would start on a node with too little free memory.`,
   }));
   return [
@@ -140,7 +150,7 @@ export function costs(loss: V1["NodeLoss"]): Cost[] {
       text: `The site \`${host}\` would go down.`,
     })),
     ...(loss.Records ?? []).map((it) => ({
-      ...state("warn", "DNS to change"),
+      ...state("warn", "DNS change needed"),
       text: sentence(it),
     })),
     ...shortages,
@@ -149,6 +159,6 @@ export function costs(loss: V1["NodeLoss"]): Cost[] {
 }
 
 export const HARMLESS: Cost = {
-  ...state("ok", "services go on"),
+  ...state("ok", "services keep running"),
   text: "No service would lose all its replicas, and no volume has its data here.",
 };

@@ -4,10 +4,10 @@ import type { V1 } from "../api/client";
 import type { Labels, Node, Service, Task, TaskState } from "../api/docker";
 import { counted, imageName, sentence, shortId } from "../format";
 import { cluster } from "./cluster";
-import { narrowed } from "./conditions";
+import { kindName, narrowed } from "./conditions";
 import { gravest, isProblem, reported, status } from "./status";
 
-/** What a colour means: well, under way, needs a look, broken, at rest. */
+/** What a colour means: healthy, in progress, needs attention, broken, inactive. */
 export type Tone = "ok" | "busy" | "warn" | "bad" | "idle";
 
 export interface State {
@@ -33,7 +33,7 @@ export const SEVERITY_TONES = {
 export function trouble(id: string): State | undefined {
   const condition = gravest.get(id);
   if (!condition || !isProblem(condition)) return undefined;
-  return state(SEVERITY_TONES[condition.Severity], condition.Kind.replace(/^node_/, ""));
+  return state(SEVERITY_TONES[condition.Severity], kindName(condition.Kind.replace(/^node_/, "")));
 }
 
 /** A state in the page's own word, which is amber or red only if the object has a problem. */
@@ -47,12 +47,12 @@ export function gradedByKind(kinds: V1["Condition"]["Kind"][], word: string) {
 }
 
 /** What `shoal status` says of the whole. */
-export function verdict(): State {
+export function overallState(): State {
   const problems = reported.filter(isProblem);
   const [first] = problems;
   if (status.value?.Health === "unknown") return state("idle", "unknown");
   if (first) return state(SEVERITY_TONES[first.Severity], counted(problems.length, "problem"));
-  return state("ok", "all is well");
+  return state("ok", "no problems");
 }
 
 export const STACK_LABEL = "com.docker.stack.namespace";
@@ -97,7 +97,7 @@ export function serviceState(service: Service): State {
   if (update === "updating") return state("busy", "updating");
   if (update === "rollback_started") return state("busy", "rolling back");
   // An update that has failed has a condition. This one is a canary, or a user has paused it.
-  if (update?.endsWith("paused")) return state("busy", "update on hold");
+  if (update?.endsWith("paused")) return state("busy", "update paused");
   if (isJob(service)) {
     if (RunningTasks) return state("busy", "running");
     if (scheduleOf(service)) return state("idle", "scheduled");
@@ -116,7 +116,7 @@ export const nodeRole = (node: Node) =>
 
 export function nodeState({ ID, Status, Spec }: Node): State {
   if (Status.State === "down") return graded(ID, "down");
-  if (Status.State !== "ready") return graded(ID, "silent", "busy");
+  if (Status.State !== "ready") return graded(ID, "unreachable", "busy");
   if (Spec.Availability === "active") return trouble(ID) ?? state("ok", "ready");
   return trouble(ID) ?? state("idle", Spec.Availability === "drain" ? "drained" : "paused");
 }
@@ -157,7 +157,7 @@ export function isOfRelease({ UpdateStatus, Spec }: Service, task: Task) {
 }
 
 /** Such a task may run and yet fail every request, so it is not known to be well. */
-export function isOnTrial(task: Task) {
+export function isUnderEvaluation(task: Task) {
   const service = cluster.value.service.get(task.ServiceID);
   const update = service?.UpdateStatus?.State;
   const isUndecided = update === "updating" || update === "paused";
@@ -173,7 +173,8 @@ export function taskState(task: Task): State {
     return state("idle", "stopping");
   }
   if (word === "running" && !task.Shoal.Ready) return graded(task.ServiceID, "not ready", "busy");
-  if (word === "running") return isOnTrial(task) ? state("busy", "on trial") : state("ok", word);
+  if (word === "running")
+    return isUnderEvaluation(task) ? state("busy", "new version") : state("ok", word);
   if (task.Shoal.Restarts) return graded(task.ServiceID, "restarting", "busy");
   return word === "pending" ? graded(task.ServiceID, word, "busy") : state("busy", word);
 }

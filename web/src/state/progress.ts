@@ -1,4 +1,4 @@
-// How a service's release does, as the leader judges it.
+// How a service's release does, according to release analysis.
 
 import { v1, type V1 } from "../api/client";
 import type { Service } from "../api/docker";
@@ -34,5 +34,5 @@ export function withCanary(known: State, health?: V1["CanaryHealth"] | null) {
   if (health === "failing") {
     return state(known.tone === "ok" ? "busy" : known.tone, "canary failing");
   }
-  return health && known.tone === "busy" ? state("busy", "trying a canary") : known;
+  return health && known.tone === "busy" ? state("busy", "canary running") : known;
 }

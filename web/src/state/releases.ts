@@ -30,15 +30,15 @@ export const canariesOf = ({ Services }: V1["StackStatus"]) =>
   Services.filter((it) => it.Progress?.Versions.length);
 
 /**
- * A stack's canary is as good as the worst of its services, each of which the leader has judged.
+ * A stack's canary is as good as the worst of its services, each of which the leader has analysed.
  */
 export function canaryHealth(stack: V1["StackStatus"]): V1["CanaryHealth"] {
   const healths = canariesOf(stack).map((it) =>
     it.Stage === "failed" ? "failing" : it.Progress?.CanaryHealth,
   );
   if (healths.includes("failing")) return "failing";
-  const isProven = stack.Canary?.Ready && healths.length && healths.every((it) => it === "well");
-  return isProven ? "well" : "unproven";
+  const isHealthy = stack.Canary?.Ready && healths.length && healths.every((it) => it === "well");
+  return isHealthy ? "well" : "unproven";
 }
 
 export const shortCommit = ({ Commit }: V1["Release"]) => printable(Commit.slice(0, 7));

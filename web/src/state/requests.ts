@@ -16,7 +16,7 @@ export function searchQuery(text: string) {
 export const addressOf = ({ Route, Path }: Pick<Group, "Route" | "Path">) =>
   Path ? Route.replace(/\/.*/, "") + Path : Route;
 
-export const outcomeOf = ({ Status }: Group) => `${Status ?? "No answer"}`;
+export const outcomeOf = ({ Status }: Group) => `${Status ?? "No response"}`;
 
-export const silentNames = ({ SilentNodes }: V1["FailedRequests"]) =>
+export const unreachableNames = ({ SilentNodes }: V1["FailedRequests"]) =>
   SilentNodes.map((it) => it.Node || "the other nodes");

@@ -2,7 +2,7 @@
 
 import { v1, type V1 } from "../api/client";
 import { SAMPLE_MS, useLoad } from "./load";
-import { state, type State, type Tone, urgency, verdict } from "./objects";
+import { state, type State, type Tone, urgency, overallState } from "./objects";
 
 const ROUTES_EVERY_MS = 5000;
 const RECENT_SECONDS = 120;
@@ -90,11 +90,11 @@ const ROUTE_TONES = {
   closed: "bad",
 } satisfies Record<V1["RouteState"], Tone>;
 
-/** What a visitor of the route meets, in the leader's word. It is never graver than the status. */
+/** What a client of the route meets, in the leader's word. It is never graver than the status. */
 export function routeState({ State: word = "unknown", Certificate }: Route): State {
   const isOrdered = word === "no_certificate" && Certificate?.State === "pending";
-  if (isOrdered) return state("busy", "getting a certificate");
-  const [own, whole] = [state(ROUTE_TONES[word], word), verdict()];
+  if (isOrdered) return state("busy", "certificate pending");
+  const [own, whole] = [state(ROUTE_TONES[word], word), overallState()];
   if (own.tone === "ok" || urgency(own) >= urgency(whole)) return own;
   return state(whole.tone === "warn" ? "warn" : "idle", word);
 }

@@ -4,7 +4,7 @@
 /**
  * More lines side by side could not be told apart. The rows also name their dependencies in words.
  */
-const LANES_MAX = 6;
+const TRACKS_MAX = 6;
 
 /**
  * The dependencies of each service, by name. Its order decides between services that are otherwise
@@ -16,8 +16,8 @@ export type Dependencies = Map<string, string[]>;
 export interface Line {
   from: number[];
   to: number;
-  /** 0 is next to the services. Lines that overlap have different lanes. */
-  lane: number;
+  /** 0 is next to the services. Lines that overlap have different tracks. */
+  track: number;
 }
 
 function dependantsOf(all: Dependencies) {
@@ -40,20 +40,20 @@ export function arrange(all: Dependencies): string[] {
   return [...new Set([...placed, ...all.keys()])];
 }
 
-/** The lines between `rows`. Short ones get the inner lanes, so that few of them cross. */
+/** The lines between `rows`. Short ones get the inner tracks, so that few of them cross. */
 export function linesBetween(rows: string[], all: Dependencies): Line[] {
   const dependants = dependantsOf(all);
   const wanted = rows.map((name, to) => {
     const from = (dependants.get(name) ?? []).map((it) => rows.indexOf(it));
     return { to, from: from.filter((row) => row >= 0 && row < to).sort((a, b) => a - b) };
   });
-  const length = ({ from, to }: Omit<Line, "lane">) => to - from[0]!;
+  const length = ({ from, to }: Omit<Line, "track">) => to - from[0]!;
   const lines: Line[] = [];
   for (const line of wanted.filter((it) => it.from.length).sort((a, b) => length(a) - length(b))) {
     const overlapping = lines.filter((it) => it.from[0]! < line.to && line.from[0]! < it.to);
-    let lane = 0;
-    while (overlapping.some((it) => it.lane === lane)) lane++;
-    if (lane < LANES_MAX) lines.push({ ...line, lane });
+    let track = 0;
+    while (overlapping.some((it) => it.track === track)) track++;
+    if (track < TRACKS_MAX) lines.push({ ...line, track });
   }
   return lines;
 }

@@ -40,4 +40,5 @@ export const watchStatus = () =>
 
 /** For a page that shows one engine's objects, although the cluster has more. */
 export const onlyHere = () =>
-  inCluster() && `Those of ${status.value?.Node}, the node that this page is connected to.`;
+  inCluster() &&
+  `This list covers only ${status.value?.Node}, the node that this page is connected to.`;

@@ -17,7 +17,7 @@ function cancelOut(versions: Version[]) {
 }
 
 /** `versions` are oldest first. `warning` says what speaks against going back to one. */
-export const waysBack = (versions: Version[]) =>
+export const rollbackTargets = (versions: Version[]) =>
   versions.map((version, index) => {
     const wasUndone =
       index + 1 < versions.length &&
@@ -27,7 +27,7 @@ export const waysBack = (versions: Version[]) =>
     const fate =
       version.Rollout === "failed"
         ? "failed when it was deployed"
-        : wasUndone && "was taken back after it was deployed";
+        : wasUndone && "was rolled back after it was deployed";
     return {
       ...version,
       isLikeCurrent: cancelOut(versions.slice(index + 1)),
@@ -37,6 +37,6 @@ export const waysBack = (versions: Version[]) =>
 
 /** The newest version that differs from the current one, and that nothing speaks against. */
 export const lastGoodVersion = (versions: Version[] = []) =>
-  waysBack(versions).findLast(
+  rollbackTargets(versions).findLast(
     (it) => it.Rollout === "completed" && !it.isLikeCurrent && !it.warning,
   );

@@ -14,19 +14,19 @@ export const hasLocalData = ({ Shared, Driver, Options }: Volume) =>
   !Shared && ["", "local"].includes(Driver) && !Options.device;
 
 /** A volume from the watch does not say how its node is, but the watch has the node too. */
-function holderState({ NodeState, NodeID }: Volume) {
+function primaryState({ NodeState, NodeID }: Volume) {
   const node = cluster.value.node.get(NodeID);
-  // A node is silent for a moment after each election, so only `down` counts.
+  // A node is unreachable for a moment after each election, so only `down` counts.
   return NodeState ?? (!node ? "removed" : node.Status.State === "down" ? "down" : "ready");
 }
 
-/** Whether the volume's node has stopped answering. */
-export const isHolderLost = (volume: Volume) => holderState(volume) !== "ready";
+/** Whether the volume's primary node is unreachable. */
+export const isPrimaryLost = (volume: Volume) => primaryState(volume) !== "ready";
 
 /** Whether the tasks can't get the data, and wait for a failover, a restore or a reset. */
-export const lacksData = (volume: Volume) => isHolderLost(volume) || volume.AwaitsData;
+export const lacksData = (volume: Volume) => isPrimaryLost(volume) || volume.AwaitsData;
 
-export const wholeCopies = ({ Copies }: Volume) => Copies.filter((it) => it.AsOf);
+export const completeCopies = ({ Copies }: Volume) => Copies.filter((it) => it.AsOf);
 
 const DOING = {
   move: "moving",
@@ -40,9 +40,10 @@ const DOING = {
 export function volumeState(volume: Volume): State {
   const { ID, NodeState, Operation, Problem, UsedBy } = volume;
   if (Operation) return state("busy", DOING[Operation.Kind]);
-  if (isHolderLost(volume)) return graded(volume.NodeID, `node ${holderState(volume)}`);
+  if (isPrimaryLost(volume))
+    return graded(volume.NodeID, `node ${primaryState(volume).replace("silent", "unreachable")}`);
   if (volume.AwaitsData) return graded(ID, "no data");
-  if (volume.InDoubt) return graded(ID, "in doubt");
+  if (volume.InDoubt) return graded(ID, "conflicting data");
   if (Problem) return trouble(ID) ?? state("idle", "not ready");
   // Only the watch leaves the node's state out, and it leaves out the users too.
   const isUsed = NodeState ? UsedBy.length : volume.BoundSlots.length;
@@ -56,8 +57,8 @@ export function stepsOf({ Kind, NodeID }: V1["VolumeOperation"]) {
     move: `Copying the data to ${node}`,
     conversion: "Copying the data into btrfs",
     failover: `Preparing the copy on ${node}`,
-    restore: `Fetching the backup to ${node}`,
-    reset: `Making an empty volume on ${node}`,
+    restore: `Downloading the backup to ${node}`,
+    reset: `Creating an empty volume on ${node}`,
     adoption: `Preparing the data on ${node}`,
   }[Kind];
   const isCopied = Kind === "move" || Kind === "conversion";
@@ -65,7 +66,7 @@ export function stepsOf({ Kind, NodeID }: V1["VolumeOperation"]) {
     staging,
     stopping: "Stopping the tasks that use the volume",
     ...(isCopied && { finishing: "Sending the last changes, and verifying them" }),
-    activating: `Putting the data in place on ${node}`,
+    activating: `Activating the data on ${node}`,
   };
 }
 
@@ -74,7 +75,7 @@ export const problemsOf = ({ Problem, Shortages, Copies }: Volume) => [
   ...(Problem ? [Problem] : []),
   ...Shortages,
   ...Copies.filter((it) => it.Problem).map(
-    (it) => `the copy on ${nodeName(it.NodeID)} does not advance: ${it.Problem}`,
+    (it) => `the copy on ${nodeName(it.NodeID)} is stuck: ${it.Problem}`,
   ),
 ];
 

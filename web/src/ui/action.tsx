@@ -179,7 +179,7 @@ function Dialog({ action }: { action: Action<string> }) {
           {attempt instanceof Error && <Failure error={attempt} />}
           {step && (
             <Note tone="busy">
-              <Prose text={step} /> It goes on if you close this.
+              <Prose text={step} /> The operation continues if you close this dialog.
             </Note>
           )}
           <button type="button" autofocus={action.danger} onClick={close}>

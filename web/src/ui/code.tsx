@@ -42,7 +42,7 @@ export function FileDiff({ before, after }: { before: string; after: string }) {
     return structuredPatch("", "", old ?? "", next ?? "", "", "", limits)?.hunks;
   }, [before, after]);
   if (!hunks) return <p class="muted">The files differ too much to compare them.</p>;
-  if (!hunks.length) return <p class="muted">The file is the same.</p>;
+  if (!hunks.length) return <p class="muted">The file is unchanged.</p>;
   return (
     <div class="diff">
       {hunks.map((hunk) => [

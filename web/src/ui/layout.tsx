@@ -139,7 +139,7 @@ export const Unread = ({ error }: { error?: Error }) =>
 /** Says which nodes are missing from an answer. */
 export const Incomplete = ({ nodes }: { nodes: string[] }) =>
   nodes.length > 0 && (
-    <Note tone="warn">This is incomplete: no answer from {firstNames(nodes)}.</Note>
+    <Note tone="warn">This data is incomplete: no response from {firstNames(nodes)}.</Note>
   );
 
 /** The button below a list of `total` rows that draws only `limit` of them. */

@@ -30,7 +30,7 @@ export function lazy<Module, Name extends keyof Module>(load: () => Promise<Modu
  */
 const NotLoaded = () => (
   <Note tone="bad">
-    This page could not be loaded. Either the server does not answer, or Shoal has been upgraded.{" "}
+    This page could not be loaded. Either the server is not responding, or Shoal has been upgraded.{" "}
     <button onClick={() => location.reload()}>Reload</button>
   </Note>
 );

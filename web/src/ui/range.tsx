@@ -43,7 +43,7 @@ export function RangeChoice({ spans, value, onChange }: Props) {
   return (
     <>
       <select
-        aria-label="Range of time"
+        aria-label="Time range"
         value={isCustom ? CUSTOM : (value.since ?? "")}
         onChange={(event) => choose(event.currentTarget.value)}
       >

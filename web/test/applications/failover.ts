@@ -40,21 +40,19 @@ async function backUpTheCluster(ui: Dashboard) {
   await ui.confirm("--secret=cluster-backup --schedule=@hourly");
   await see(ui.page, "The cluster's state is backed up as snapshot");
   await ui.act("Check the backups of the cluster's state", "swarm backup --check");
-  await see(ui.card("Backups of the cluster's state"), "found no damage");
+  await see(ui.card("Backups of the cluster's state"), "no damage found");
 }
 
 async function setUpCopies(ui: Dashboard) {
   await ui.follow("till_data");
   const dialog = await ui.ask("Set up the standby copies of till_data");
-  await dialog.getByLabel("Send the changes").selectOption("Every 1 s");
+  await dialog.getByLabel("Copy interval").selectOption("Every 1 s");
   await dialog.getByLabel("Size").fill("16m");
   // The warning is the leader's.
-  await dialog
-    .getByLabel("Fail over without asking")
-    .selectOption("If a copy is at most 5 min old");
-  await see(dialog, "nobody is asked");
-  await ui.judge("volume-copies");
-  await dialog.getByLabel("Fail over without asking").selectOption("Never");
+  await dialog.getByLabel("Automatic failover").selectOption("If a copy is at most 5 min old");
+  await see(dialog, "without confirmation");
+  await ui.checkView("volume-copies");
+  await dialog.getByLabel("Automatic failover").selectOption("Never");
   await ui.confirm("volume update --copies=1 --copy-every=1s --size=16m --failover-within=0");
   assert.notEqual(await inspect("json (index .Copies 0).AsOf"), "null");
 }
@@ -68,26 +66,26 @@ export async function failover(ui: Dashboard) {
 
   const lost = await inspect(".Node");
   await kill(lost);
-  await see(ui.page, `The data is on ${lost}, which does not answer`);
+  await see(ui.page, `The data is on ${lost}, which is unreachable`);
   await ui.visit("Stacks", "till");
   await see(ui.card("Services").locator(".stored .badge.bad"), "Node down");
-  await see(ui.card("Conditions"), "Get the data back");
+  await see(ui.card("Conditions"), "Recover the data");
   const causes = ui.card("Conditions").locator("li.bad");
   await eventually(["Node down"], () => causes.locator("strong").allInnerTexts());
   await see(causes.locator(".effects"), "till_db");
   assert.equal(await causes.locator(".command").count(), 1);
-  await ui.judge("stack-lost");
-  await ui.follow("Get the data back");
-  await ui.judge("volume-lost");
+  await ui.checkView("stack-lost");
+  await ui.follow("Recover the data");
+  await ui.checkView("volume-lost");
   const dialog = await ui.ask("Fail over till_data");
   await see(dialog, "loses everything that was written since then");
-  await dialog.getByLabel(`${lost} is switched off`).check();
-  await ui.judge("volume-fail-over");
+  await dialog.getByLabel(`${lost} is powered off`).check();
+  await ui.checkView("volume-fail-over");
   await ui.confirm(`volume failover --node-is-off till_data@${lost}`);
   await eventually(number, born);
 
   await ui.act("Acknowledge", "volume acknowledge till_data@");
   assert.equal(await inspect("json .UnseenFailoverAt"), "null");
   await ui.visit("Volumes");
-  await ui.judge("volume-list-after-failover");
+  await ui.checkView("volume-list-after-failover");
 }

@@ -59,7 +59,7 @@ async function ofStack(ui: Dashboard) {
   assert.equal(await log.getByText("order").count(), 0);
   await page.getByLabel("Show health checks").waitFor();
   assert.equal(await log.getByText("GET /health").count(), 0);
-  await ui.judge("logs-colours");
+  await ui.checkView("logs-colours");
   await page.getByLabel("Show health checks").check();
   await see(log, "GET /health");
 
@@ -74,12 +74,12 @@ async function ofStack(ui: Dashboard) {
   await eventually(11, () => log.locator("mark").count());
   assert.equal((await download(ui)).length, 11);
   await page.getByLabel("Search the log").fill("");
-  await page.getByLabel("Range of time").selectOption("Custom range");
+  await page.getByLabel("Time range").selectOption("Custom range");
   await page.getByLabel("From", { exact: true }).fill("2020-01-01T00:00");
   await page.getByLabel("To", { exact: true }).fill("2020-01-02T00:00");
-  await see(log, "No output in this time");
-  await ui.judge("logs-range");
-  await page.getByLabel("Range of time").selectOption("Last 15 minutes");
+  await see(log, "No output in this time range");
+  await ui.checkView("logs-range");
+  await page.getByLabel("Time range").selectOption("Last 15 minutes");
   await see(log, `order ${FLOOD_LINES}`);
 }
 
@@ -94,16 +94,16 @@ async function ofJob(ui: Dashboard) {
   await shoal("manager1", "svc", "update", "-d", "--env-add", "CODE=3", "diary_report");
   await ui.act("Run diary_report now", "svc run-now diary_report");
   await see(job, "Failed");
-  await ui.judge("jobs");
+  await ui.checkView("jobs");
 
   await ui.follow("Log of diary_report");
   await see(log, "report of");
   await see(log.locator(".bad"), "3");
   assert.equal(await log.getByText(first).count(), 0);
-  await ui.judge("run-failed");
+  await ui.checkView("run-failed");
   await ui.page.getByRole("navigation", { name: "Breadcrumb" }).getByText("diary_report").click();
-  await see(ui.card("Runs"), "Run 2, by hand");
-  await ui.judge("runs");
+  await see(ui.card("Runs"), "Run 2, manual");
+  await ui.checkView("runs");
   await ui.follow("Log of run 1");
   await see(log, `report of ${first}`);
   await log.locator(".exit").waitFor();
@@ -111,7 +111,7 @@ async function ofJob(ui: Dashboard) {
     await Promise.all([".stderr", ".bad"].map((it) => log.locator(it).count())),
     [1, 0],
   );
-  await ui.judge("run-completed");
+  await ui.checkView("run-completed");
 }
 
 async function events(ui: Dashboard) {
@@ -123,10 +123,10 @@ async function events(ui: Dashboard) {
   assert.match(told, /Job diary_report has failed\./);
   const routine = ui.event("Task diary_web.1 started").first();
   assert.equal(await routine.count(), 0);
-  await ui.judge("events-important");
+  await ui.checkView("events-important");
   await ui.page.getByRole("button", { name: "All", exact: true }).click();
   await routine.waitFor();
-  await ui.judge("events-all");
+  await ui.checkView("events-all");
   await failed.getByRole("link", { name: "diary_report" }).click();
   await see(ui.page.locator("h1"), "diary_report");
 }

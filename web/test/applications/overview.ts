@@ -1,4 +1,4 @@
-// The overview and the nodes: an application's card, the cures of its problems, and a node's death.
+// The overview and the nodes: an application's card, suggested fixes, and the loss of a node.
 
 import assert from "node:assert/strict";
 import { deploy, visit } from "../application";
@@ -55,16 +55,16 @@ async function lossOfANode(ui: Dashboard) {
   const lost = `The volume ${STACK}_data would be lost`;
   assert.match(await cli("node", "what-if", "worker1"), new RegExp(`${STACK}_data`));
   await ui.visit("Nodes");
-  const row = ui.card("If a node dies").getByRole("row").filter({ hasText: "Would lose data" });
+  const row = ui.card("If a node fails").getByRole("row").filter({ hasText: "Would lose data" });
   await row.getByRole("link", { name: "worker1", exact: true }).waitFor();
   await see(ui.row("manager1").first(), /\d+%/);
-  await ui.judge("nodes");
+  await ui.checkView("nodes");
   await ui.follow("worker1");
-  await see(ui.card("If this node dies"), lost);
-  await ui.judge("node");
+  await see(ui.card("If this node fails"), lost);
+  await ui.checkView("node");
   await namesStayWhole(ui);
   await ui.visit("Overview");
-  await see(ui.page.getByRole("article").filter({ hasText: "worker1" }), "If it dies");
+  await see(ui.page.getByRole("article").filter({ hasText: "worker1" }), "If it fails");
 }
 
 /** On a phone, the long name of a task still stands on one line. */
@@ -76,12 +76,12 @@ async function namesStayWhole({ page }: Dashboard) {
   await page.setViewportSize(wide);
 }
 
-async function cures(ui: Dashboard) {
+async function suggestedFixes(ui: Dashboard) {
   await see(problem(ui, "Update stuck"), `${STACK}_web`);
   await see(problem(ui, "Job failed"), "Read the log");
-  assert.equal(await stateOf(ui), "Needs a look");
+  assert.equal(await stateOf(ui), "Needs attention");
   await see(card(ui), /[1-9]\d* requests in the last hour/);
-  await ui.judge("overview");
+  await ui.checkView("overview");
 
   await problem(ui, "Job failed").getByRole("button", { name: "Run again" }).click();
   await ui.confirm(`svc run-now ${STACK}_report`);
@@ -104,7 +104,7 @@ export async function overview(ui: Dashboard) {
     await cli("svc", "update", "-d", "--constraint-add=node.labels.none==1", `${STACK}_web`);
     await cli("svc", "run-now", "-d", `${STACK}_report`);
     await lossOfANode(ui);
-    await cures(ui);
+    await suggestedFixes(ui);
     await cli("svc", "scale", "-d", `${STACK}_web=0`);
     // A service that was stopped on purpose is no outage, here as in `shoal status`.
     await eventually("Degraded", () => stateOf(ui));

@@ -51,8 +51,8 @@ async function editVariables(ui: Dashboard) {
   await dialog.getByLabel("Variables").fill("# A comment\nOLD=c=d\nNEW=1 2");
   await see(dialog.locator(".added"), "NEW");
   await see(dialog, "The next deployment of cafe undoes this");
-  await ui.judge("service-variables");
-  // A colleague changes something while the dialog is open.
+  await ui.checkView("service-variables");
+  // Another user changes something while the dialog is open.
   await cli("svc", "update", "-d", "--env-add=THEIRS=1", WEB);
   await ui.confirm(`svc update --env-add=OLD=c=d '--env-add=NEW=1 2' ${WEB}`);
   await ui.act("Remove the variable NEW", `svc update --env-rm=NEW ${WEB}`);
@@ -64,13 +64,13 @@ async function editLimits(ui: Dashboard) {
   await dialog.getByLabel("CPU limit").fill("0.5");
   await dialog.getByLabel("Reserved memory").fill("8m");
   await see(dialog.locator(".added"), "8 MiB");
-  await ui.judge("service-limits");
+  await ui.checkView("service-limits");
   await ui.confirm(`svc update --limit-cpu=0.5 --reserve-memory=8m ${WEB}`);
   const { Limits, Reservations } = JSON.parse(await inspect(".Spec.TaskTemplate.Resources"));
   assert.deepEqual(Limits, { NanoCPUs: 5e8, MemoryBytes: 16 << 20, Pids: 50 });
   assert.equal(Reservations.MemoryBytes, 8 << 20);
   await updated();
-  await ui.judge("service-editable");
+  await ui.checkView("service-editable");
 }
 
 async function editRoutes(ui: Dashboard) {
@@ -90,10 +90,10 @@ async function editRoutes(ui: Dashboard) {
   await see(dialog.getByRole("alert"), "nonsense");
   await dialog.getByLabel("Options").fill("forward-auth=missing:80");
   await see(dialog.locator(".added"), "/staff");
-  await ui.judge("route-add");
+  await ui.checkView("route-add");
   await ui.confirm(`svc update --route-add=${HOST}/staff:80,forward-auth=missing:80 ${WEB}`);
   await see(ui.row(`${HOST}/staff`).locator(".badge"), "Down");
-  await ui.judge("routes-down");
+  await ui.checkView("routes-down");
 
   await ui.ask(`Change the route ${HOST}/staff`);
   await dialog.getByLabel("Route").fill(`${HOST}/staff:80,strip-prefix`);
@@ -109,14 +109,14 @@ async function canaries(ui: Dashboard) {
   await ui.visit("Services", WEB);
   await tryStatus(500);
   await see(ui.card("Canary"), "too early to tell");
-  await see(ui.card("Tasks").locator(".badge.busy"), "On trial");
+  await see(ui.card("Tasks").locator(".badge.busy"), "New version");
   assert.deepEqual(await mainButtons(ui), []);
   await visit(HOST, "/cgi-bin/menu", 30);
   await eventually(["Abort"], () => mainButtons(ui));
   await see(ui.page.locator(".page-head .badge"), "Canary failing");
   await see(ui.card("Tasks"), "Failing canary");
-  await ui.judge("service-canary-failing");
-  await see(await ui.ask(`Promote the update of ${WEB}`), "all visitors get the failing version");
+  await ui.checkView("service-canary-failing");
+  await see(await ui.ask(`Promote the update of ${WEB}`), "all clients get the failing version");
   await ui.page.keyboard.press("Escape");
   await ui.act(`Abort the update of ${WEB}`, `svc rollout abort ${WEB}`);
   await ui.card("Canary").waitFor({ state: "detached" });
@@ -129,7 +129,7 @@ async function canaries(ui: Dashboard) {
   await see(chart("Requests", "Errors").locator("figcaption"), /[1-9][\d.]*%/);
   await see(chart("Requests", "Latency"), /Marked: .*v\d/);
   await see(chart("Usage", "Memory"), "Limit 16 MiB");
-  await ui.judge("service-canary-well");
+  await ui.checkView("service-canary-well");
 }
 
 async function terminal(ui: Dashboard) {
@@ -152,8 +152,8 @@ async function terminal(ui: Dashboard) {
   await dialog.getByLabel("Command", { exact: true }).fill("echo is $OLD; exit 3");
   await ui.confirm(`svc run ${WEB} sh -c 'echo is $OLD; exit 3'`);
   await see(screen, "is c=d");
-  await see(ui.page, "The command has ended with 3");
-  await ui.judge("service-terminal");
+  await see(ui.page, "The command exited with code 3");
+  await ui.checkView("service-terminal");
 }
 
 export async function service(ui: Dashboard) {
@@ -164,7 +164,7 @@ export async function service(ui: Dashboard) {
     }
     await ui.visit("Services");
     await ui.row(WEB).getByRole("link", { name: HOST, exact: true }).waitFor();
-    await ui.judge("services-routed");
+    await ui.checkView("services-routed");
   } finally {
     await cli("stack", "rm", "cafe");
   }

@@ -16,7 +16,7 @@ x-base: &base
   stop_signal: KILL
 
 services:
-  # Visitors come here.
+  # Clients come here.
   web:
     <<: *base
     command:
@@ -62,17 +62,25 @@ const history = (field: string) =>
 
 /** Makes a repository with the application, and returns the function that deploys it. */
 function checkOut() {
-  const folder = mkdtempSync(`${STACK}-`);
-  writeFileSync(`${folder}/compose.yaml`, FILE);
-  writeFileSync(`${folder}/Dockerfile`, "FROM busybox\nRUN echo kneading the dough\n");
+  const directory = mkdtempSync(`${STACK}-`);
+  writeFileSync(`${directory}/compose.yaml`, FILE);
+  writeFileSync(`${directory}/Dockerfile`, "FROM busybox\nRUN echo kneading the dough\n");
   const git = (...words: string[]) =>
-    execFileSync("git", ["-C", folder, "-c", "user.name=T", "-c", "user.email=t@test", ...words]);
+    execFileSync("git", [
+      "-C",
+      directory,
+      "-c",
+      "user.name=T",
+      "-c",
+      "user.email=t@test",
+      ...words,
+    ]);
   git("init", "--quiet", "--initial-branch=ovens");
   git("add", ".");
   git("commit", "--quiet", "--message", `Take orders ${HOSTILE}`);
   return (status: number, ...flags: string[]) => {
-    writeFileSync(`${folder}/.env`, `STATUS=${status}\n`);
-    const file = `--compose-file=${folder}/compose.yaml`;
+    writeFileSync(`${directory}/.env`, `STATUS=${status}\n`);
+    const file = `--compose-file=${directory}/compose.yaml`;
     const options = ["--resolve-image=never", "--variables=local", file];
     return shoal("manager1", "stack", "deploy", ...options, ...flags, STACK);
   };
@@ -81,7 +89,7 @@ function checkOut() {
 async function picture(ui: Dashboard) {
   await ui.visit("Stacks");
   await see(ui.row(HOST), "Take orders");
-  await ui.judge("stacks");
+  await ui.checkView("stacks");
   await ui.follow(STACK);
   const rows = ui.card("Services").getByRole("listitem");
   const links = (row: number) => rows.nth(row).getByRole("link").allInnerTexts();
@@ -91,10 +99,10 @@ async function picture(ui: Dashboard) {
   const site = rows.getByRole("link", { name: HOST, exact: true });
   assert.equal(await site.getAttribute("href"), `https://${HOST}/`);
   await eventually(["bakery_mailer"], () => links(3));
-  await ui.judge("stack-picture");
+  await ui.checkView("stack-picture");
   await ui.follow("bakery_db");
   await see(ui.card("Volumes"), "bakery_data");
-  await ui.judge("service-with-data");
+  await ui.checkView("service-with-data");
   await see(await ui.ask("Remove bakery_db"), /Other services depend on it: .*bakery_web/);
   await ui.page.keyboard.press("Escape");
   await ui.visit("Stacks", STACK);
@@ -107,7 +115,7 @@ async function file(ui: Dashboard) {
   const asWritten = FILE.slice(0, FILE.indexOf("  migrate:\n")).replace("${STATUS}", '"${STATUS}"');
   assert.equal(text.slice(0, asWritten.length), asWritten);
   assert.doesNotMatch(text, /hunter/);
-  await ui.judge("stack-file");
+  await ui.checkView("stack-file");
   const review = await ui.ask("Review and deploy");
   await see(review, "No task changes.");
   assert.doesNotMatch(await review.innerText(), /nothing is built here/);
@@ -120,7 +128,7 @@ async function file(ui: Dashboard) {
   assert.equal(await shoal("manager1", ...password), "hunter2");
   await ui.follow("Variables");
   await see(ui.row("STATUS"), "Deployed");
-  await ui.judge("stack-variables");
+  await ui.checkView("stack-variables");
 }
 
 async function canary(ui: Dashboard) {
@@ -133,22 +141,22 @@ async function canary(ui: Dashboard) {
   await see(card.getByRole("alert"), "The canary is failing");
   assert.deepEqual(await mainButtons(), ["Abort"]);
   await see(ui.card("Services"), "Canary failing");
-  await ui.judge("stack-canary");
-  await see(await ui.ask(`Promote the canary of ${STACK}`), "all visitors get the failing version");
+  await ui.checkView("stack-canary");
+  await see(await ui.ask(`Promote the canary of ${STACK}`), "all clients get the failing version");
   await ui.page.keyboard.press("Escape");
   await ui.visit("Overview");
   const summary = ui.card(`Application ${STACK}`);
   await see(summary, /\d+ of \d+ requests failed/);
   await eventually(["Abort"], () => summary.locator("button.primary").allInnerTexts());
   assert.doesNotMatch(await summary.innerText(), /bakery_mailer/);
-  await ui.judge("overview-canary");
+  await ui.checkView("overview-canary");
   await ui.follow(STACK);
   await card.waitFor();
   await ui.act(`Abort the deployment of ${STACK}`, `stack abort ${STACK}`);
   await see(ui.card("Deployment"), /^Rolled back$/);
   assert.deepEqual(await visit(HOST, "/cgi-bin/order", 4), [200, 200, 200, 200]);
   await see(ui.page.locator(".page-head"), "version 3: rolled back");
-  await ui.judge("stack-rolled-back");
+  await ui.checkView("stack-rolled-back");
 }
 
 /** The canary's task has ended by now. */
@@ -156,11 +164,11 @@ async function failedRequests(ui: Dashboard) {
   await ui.follow("Requests");
   const path = ui.page.getByRole("listitem").filter({ hasText: `GET ${HOST}/cgi-bin/order` });
   await see(path, /^500$/);
-  await ui.judge("requests");
+  await ui.checkView("requests");
   await ui.follow("Read the log");
   await see(ui.page.getByRole("group", { name: "Log" }), "baking");
   await see(ui.page, "bakery_web, version 3");
-  await ui.judge("request");
+  await ui.checkView("request");
   const id = await ui.page.locator(".page-head code").innerText();
   await ui.visit("Requests");
   await ui.page.getByLabel("Request id").fill(id);
@@ -172,13 +180,13 @@ async function releases(ui: Dashboard) {
   await ui.follow("Releases");
   const first = ui.card("Version 1");
   await see(first, /Commit [0-9a-f]{7} on ovens/);
-  await see(ui.card("Version 2"), "The services have gone back to it");
+  await see(ui.card("Version 2"), "The services were rolled back to it");
   await see(ui.card("Version 3").getByRole("status"), /aborted/);
   await first.getByText("Build log").click();
   await see(first, "kneading the dough");
   await ui.card("Version 2").getByText("Changes to the file").click();
   await see(ui.card("Version 2").locator(".added"), "# friendlier");
-  await ui.judge("stack-releases");
+  await ui.checkView("stack-releases");
   await ui.act("Roll back to version 1", `stack rollback --to=1 ${STACK}`);
   await see(ui.card("Version 4"), "A rollback to version 1.");
   assert.match(await history("Note"), /rollback to 1/);

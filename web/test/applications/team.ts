@@ -1,4 +1,4 @@
-// An admin writes secrets, sets up alerts, lets a colleague and a CI job in, and reads the audit
+// An admin writes secrets, sets up alerts, lets a user and a CI job in, and reads the audit
 // log.
 
 import assert from "node:assert/strict";
@@ -65,19 +65,19 @@ async function secrets(ui: Dashboard) {
   await ui.page.getByRole("dialog").waitFor({ state: "detached" });
   await ui.visit("Secrets");
   const dialog = await ui.ask("Replace team-key");
-  await see(dialog, "get new tasks: team_hook");
+  await see(dialog, "are replaced: team_hook");
   await fill(ui, { Data: "second-key" });
-  await ui.judge("secret-replace");
+  await ui.checkView("secret-replace");
   await ui.confirm("secret update team-key -");
   await eventually("second-key", () => read("/run/secrets/team-key"));
-  await ui.judge("secrets");
+  await ui.checkView("secrets");
   await ui.follow("team-key");
   await see(ui.page, "Used by");
   assert.doesNotMatch(await ui.page.content(), /first-ключ|second-key/);
 
   await ui.visit("Secrets", "team-motto");
   await see(ui.card("Data"), HOSTILE);
-  await ui.judge("config");
+  await ui.checkView("config");
   await ui.ask("Edit team-motto");
   await fill(ui, { Data: "two\nlines" });
   await ui.confirm("config update team-motto -");
@@ -91,17 +91,17 @@ async function alerts(ui: Dashboard) {
   await ui.visit("Alerts");
   // A receiver that nothing reaches is not reported as fine.
   const dialog = await ui.ask("Add a receiver");
-  await fill(ui, { Address: "http://127.0.0.1:9/hidden-topic", Name: "team-dead" });
+  await fill(ui, { URL: "http://127.0.0.1:9/hidden-topic", Name: "team-dead" });
   await dialog.getByLabel("Type").selectOption("ntfy");
   await dialog.getByRole("button", { name: "Add", exact: true }).click();
-  await see(dialog, "has not taken the test message");
-  await ui.judge("receiver-dead");
+  await see(dialog, "test message could not be delivered");
+  await ui.checkView("receiver-dead");
   await ui.page.keyboard.press("Escape");
   await ui.act("Remove team-dead", "alert rm team-dead");
 
   await ui.ask("Add a receiver");
   await fill(ui, {
-    Address: "http://127.0.0.1:9351/cgi-bin/alert?hidden-topic",
+    URL: "http://127.0.0.1:9351/cgi-bin/alert?hidden-topic",
     Name: "team-hook",
   });
   assert.match(await receive(ui, "alert add --name=team-hook -"), /^whsec_/);
@@ -109,11 +109,11 @@ async function alerts(ui: Dashboard) {
   await ui.act("Test team-hook", "alert test team-hook");
 
   await ui.ask("Add a silence");
-  await fill(ui, { About: "team*", "Why, for your colleagues": HOSTILE });
+  await fill(ui, { Subject: "team*", Comment: HOSTILE });
   await ui.confirm("alert silence --for=2h");
   assert.match(await run("alert", "silences"), /team\*/);
   await see(ui.card("Silences"), HOSTILE);
-  await ui.judge("alerts");
+  await ui.checkView("alerts");
   assert.doesNotMatch(await ui.page.content(), /hidden-topic|whsec_/);
   await ui.act("End the silence of team*", "alert unsilence");
   assert.doesNotMatch(await run("alert", "silences"), /team\*/);
@@ -126,10 +126,10 @@ async function people(ui: Dashboard) {
   await ui.page.getByRole("dialog").getByRole("button", { name: "Open" }).click();
   await see(ui.page, "The access port is open");
   await ui.page.keyboard.press("Escape");
-  const dialog = await ui.ask("Invite a person");
+  const dialog = await ui.ask("Invite a user");
   await dialog.getByLabel("Role").selectOption("deployer");
   await fill(ui, { Name: "dana", Stacks: "team, blog*", "Host names": "team.example.com" });
-  await ui.judge("invite");
+  await ui.checkView("invite");
   const invitation = await receive(ui, "--role=deployer --stack=team '--stack=blog*'");
   assert.match(invitation, /^shoal user login \S+$/);
   await ui.ask("New token");
@@ -137,7 +137,7 @@ async function people(ui: Dashboard) {
   const token = await receive(ui, "token create --role=viewer --stack=team --expires=90d team-ci");
   await see(ui.row("team-ci"), "viewer of team");
   await see(ui.row("dana"), "Invited");
-  await ui.judge("people");
+  await ui.checkView("people");
   assert.ok(token && !(await ui.page.content()).includes(token));
   await ui.act("Remove team-ci", "token rm team-ci");
   assert.doesNotMatch(await run("token", "ls"), /team-ci/);
@@ -147,10 +147,10 @@ async function people(ui: Dashboard) {
   await fill(ui, { Stacks: "wiki" });
   await ui.confirm("user grant --role=viewer --stack=wiki dana");
   await see(ui.card("Roles"), "Viewer of wiki");
-  await ui.judge("person");
+  await ui.checkView("person");
   await ui.page.getByRole("button", { name: /^Revoke deployer/ }).click();
   await ui.confirm("user revoke --role=deployer");
-  await ui.act("End the invitation of dana", "user rm --login=");
+  await ui.act("Revoke the invitation of dana", "user rm --login=");
   const left = await run("user", "ls", "dana");
   assert.match(left, /wiki/);
   assert.doesNotMatch(left, /deployer|invitation/);
@@ -161,7 +161,7 @@ async function people(ui: Dashboard) {
 async function audit(ui: Dashboard) {
   await ui.visit("Audit");
   await see(ui.row("Create token").first(), "team-ci");
-  await ui.judge("audit");
+  await ui.checkView("audit");
   await ui.page.getByLabel("Object", { exact: true }).fill("dana");
   await eventually(0, () => ui.row("team-ci").count());
   await see(ui.row("Invite user").first(), "Accepted");
@@ -171,7 +171,7 @@ export async function team(ui: Dashboard) {
   for (const part of [secrets, alerts, people, audit]) await part(ui);
   await ui.visit("People");
   await ui.act("Close the port", "access close");
-  await see(ui.page, "Users and tokens come in through it, so open it first");
+  await see(ui.page, "Users and tokens connect through it, so open it first");
   await run("stack", "rm", "team");
   await run("secret", "rm", "team-key");
   await run("config", "rm", "team-motto");

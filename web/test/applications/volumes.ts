@@ -54,13 +54,13 @@ async function setUpBackups(ui: Dashboard, repository: string) {
   await ui.follow("vault_data");
   const dialog = await ui.ask("Set up the backups of vault_data");
   await dialog.getByLabel("Repository", { exact: true }).fill(`${repository}/no/parent`);
-  await dialog.getByLabel("Secret with its password").selectOption("Make a new secret");
+  await dialog.getByLabel("Secret with the repository").selectOption("Create a new secret");
   await dialog.getByLabel("Name of the new secret").fill("vault-backup");
   await dialog.getByLabel("I have saved the password").check();
-  await dialog.getByLabel("Command that tests").fill("grep -q first /data/rows");
-  await ui.judge("volume-set-up");
+  await dialog.getByLabel("Restore test command").fill("grep -q first /data/rows");
+  await ui.checkView("volume-set-up");
   // The dialog is about the outcome, so it stays open until a backup has worked.
-  await send(ui, "no backup was made");
+  await send(ui, "were saved, but the backup failed");
   await dialog.getByLabel("Repository", { exact: true }).fill(`${repository}/data`);
   await ui.confirm("--secret=vault-backup --schedule=@hourly --keep-hourly=24");
   assert.equal(await inspect("vault_data", ".Policy.Backup.KeepDaily"), "7");
@@ -74,33 +74,33 @@ async function changeBackups(ui: Dashboard) {
   const dialog = await ui.ask("Change the backups of vault_log");
   await see(dialog, "sets this with x-backup");
   await dialog.getByLabel("Schedule").fill("@daily");
-  await dialog.getByLabel("Command that tests").fill("grep -q first /log/rows");
+  await dialog.getByLabel("Restore test command").fill("grep -q first /log/rows");
   await ui.confirm("--schedule=@daily");
   const policy = JSON.parse(await inspect("vault_log", "json .Policy.Backup"));
   assert.deepEqual([policy.Schedule, policy.MaxPauseMs, policy.Before], ["@daily", 30_000, "true"]);
 
   // The newest backup has the second rows, so this test must fail.
-  await ui.ask("Rehearse a restore of vault_log");
-  await send(ui, "The rehearsal of vault_log failed");
+  await ui.ask("Test restore of vault_log");
+  await send(ui, "The restore test of vault_log failed");
   await dialog.getByRole("button", { name: "Cancel" }).click();
   await ui.act("Check the repository of vault_log", "volume backup --check vault_log@");
-  await see(ui.card("Proofs and checks"), "found no damage");
-  await ui.judge("volume-unproved");
+  await see(ui.card("Restore tests and checks"), "no damage found");
+  await ui.checkView("volume-unverified");
 }
 
 async function restore(ui: Dashboard, snapshot: string) {
   const dialog = await ui.ask(`Restore snapshot ${snapshot} of vault_data`);
   await see(dialog, "Shoal stops vault_db.1");
-  await ui.judge("volume-restore");
+  await ui.checkView("volume-restore");
   await send(ui, "is restored together with vault_log");
   await dialog.getByRole("button", { name: "Done" }).click();
   await eventually("first\nfirst", rows);
-  await see(ui.card("Data that is set aside"), "vault_data.aside-1");
+  await see(ui.card("Retained volumes"), "vault_data.aside-1");
 }
 
 async function restoreBeside(ui: Dashboard, snapshot: string) {
   const dialog = await ui.ask(`Restore snapshot ${snapshot} of vault_data`);
-  await dialog.getByLabel("Restore it").selectOption("As a new volume, to look at it");
+  await dialog.getByLabel("Restore mode").selectOption("Restore into a new volume");
   await dialog.getByLabel("Name of the new volume").fill("vault_look");
   await ui.confirm("--as=vault_look");
   const read = [
@@ -120,15 +120,15 @@ async function restoreBeside(ui: Dashboard, snapshot: string) {
 async function move(ui: Dashboard) {
   const target = (await inspect("vault_data", ".Node")) === "worker1" ? "worker2" : "worker1";
   await write("third");
-  await (await ui.ask("Move vault_data")).getByLabel("To the node").selectOption(target);
+  await (await ui.ask("Move vault_data")).getByLabel("Target node").selectOption(target);
   await ui.confirm(`volume move vault_data@`);
   assert.equal(await inspect("vault_log", ".Node"), target);
   await eventually("third\nthird", rows);
-  await ui.judge("volume");
+  await ui.checkView("volume");
   await ui.act("Remove the volume vault_data.aside-1", "node prune --volume=vault_data.aside-1");
-  await ui.card("Data that is set aside").waitFor({ state: "detached" });
+  await ui.card("Retained volumes").waitFor({ state: "detached" });
   await ui.visit("Volumes");
-  await ui.judge("volume-list");
+  await ui.checkView("volume-list");
 }
 
 async function removeAll() {
@@ -154,11 +154,11 @@ export async function volumes(ui: Dashboard) {
   await deploy("vault", file(repository));
   await write("first");
   const snapshot = await setUpBackups(ui, repository);
-  await ui.act("Rehearse a restore of vault_data", "volume verify vault_data@");
-  await see(ui.row(snapshot), "Proved");
+  await ui.act("Test restore of vault_data", "volume verify vault_data@");
+  await see(ui.row(snapshot), "Verified");
   const made = await inspect("vault_data", ".LastBackup.At");
   assert.equal(await inspect("vault_data", ".LastRehearsal.BackupAt"), made);
-  await see(ui.card("Proofs and checks"), /^made /);
+  await see(ui.card("Restore tests and checks"), /^created /);
   await ui.visit("Secrets");
   await see(ui.row("vault-backup"), "backups of vault_data");
   await ui.visit("Overview");

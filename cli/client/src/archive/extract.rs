@@ -1,5 +1,5 @@
-//! Unpacks what `cp` gets from a container. The archive is a stranger's, and the user is often
-//! root.
+//! Unpacks the archive that `cp` receives from a container. The archive is untrusted, and the user
+//! is often root.
 //!
 //! Nothing is written outside the one name that the user asked for. No symbolic link is followed,
 //! whether it is from the archive or was there before, and no existing file is written to: it is
@@ -36,7 +36,8 @@ pub(crate) struct Extraction {
     pub(crate) from: PathBuf,
     /// The name that replaces `from` in `dir`.
     pub(crate) to: PathBuf,
-    /// Keep owners. Without them set-id bits go too: they would lend out the user's own identity.
+    /// Preserve file owners. Otherwise the set-id bits are cleared too, because the files would run
+    /// as the user who extracted them.
     pub(crate) owners: bool,
 }
 
@@ -73,8 +74,8 @@ impl Extraction {
                     let (dir, name) = self.parent_and_name(&path).map_err(failed)?;
                     if !files.contains(&path) && made.has(&dir, name) {
                         eprintln!(
-                            "WARNING: {path:?} replaces another file of the archive, since this disk \
-                             does not tell their names apart"
+                            "WARNING: {path:?} replaces another file of the archive, because this \
+                             file system treats their names as the same"
                         );
                     }
                     replace(&dir, name, |partial| self.make(&dir, partial, &entry, data, &files))

@@ -1,4 +1,4 @@
-//! Tar archives on their way between the user's files and the daemon.
+//! Tar archives that carry files between the user's machine and the daemon.
 
 pub(crate) mod extract;
 pub(crate) mod pack;

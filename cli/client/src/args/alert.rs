@@ -10,7 +10,7 @@ use shoal_wire::v1::status::Severity;
 pub(crate) enum AlertCommand {
     /// Send alerts to a URL: a webhook, Slack, Discord, ntfy, Alertmanager or a heartbeat
     Add(AddArgs),
-    /// List the receivers, and whether they take their alerts
+    /// List the receivers, and whether alerts are being delivered to them
     #[command(visible_alias = "list")]
     Ls(TableArgs),
     /// Remove receivers
@@ -24,7 +24,7 @@ pub(crate) enum AlertCommand {
         #[arg(value_name = "RECEIVER")]
         names: Vec<String>,
     },
-    /// Send no alerts about some conditions for a while
+    /// Mute the alerts for some conditions for a limited time
     Silence(SilenceArgs),
     /// List the silences
     Silences(TableArgs),
@@ -37,48 +37,48 @@ pub(crate) enum AlertCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArgs {
-    /// Where to send them; `-` reads the URL from standard input
+    /// URL to send the alerts to; `-` reads it from standard input
     pub(crate) url: String,
     /// The receiver's name (default: its type)
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// webhook, slack, discord, ntfy, alertmanager or heartbeat (default: by the URL, or else
-    /// webhook)
+    /// webhook, slack, discord, ntfy, alertmanager or heartbeat (default: detected from the URL, or
+    /// else webhook)
     #[arg(long = "type", value_name = "TYPE")]
     pub(crate) kind: Option<ReceiverType>,
-    /// What messages call this cluster (default: Shoal in titles, and the beginning of its id in
-    /// fields for programs)
+    /// Name of this cluster in alerts (default: Shoal in titles, and a prefix of the cluster's ID
+    /// in machine-readable fields)
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
-    /// The least severity that is sent: notice, warning (default) or critical
+    /// Minimum severity to send: notice, warning (default) or critical
     #[arg(long)]
     pub(crate) severity: Option<Severity>,
-    /// How long a condition must last, or be gone, before that is sent (default 30s)
+    /// How long a condition must persist, or stay resolved, before an alert is sent (default 30s)
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) wait: Option<u64>,
-    /// The time between two heartbeats (default 1m)
+    /// Interval between heartbeats (default 1m)
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) interval: Option<u64>,
-    /// Also send what tasks and other programs have said, which may hold passwords
+    /// Include log excerpts from tasks and other programs, which may contain passwords
     #[arg(long)]
     pub(crate) quotes: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct SilenceArgs {
-    /// The name of a node, service, stack, volume or host; a `*` at its end stands for any text
+    /// Name of a node, service, stack, volume or host; a trailing `*` matches any text
     #[arg(required_unless_present_any = ["kind", "all"])]
     pub(crate) subject: Option<String>,
     /// Only this kind of condition, such as node_down
     #[arg(long)]
     pub(crate) kind: Option<String>,
-    /// Every condition
+    /// Silence all conditions
     #[arg(long, conflicts_with_all = ["subject", "kind"])]
     pub(crate) all: bool,
-    /// How long it lasts
+    /// Duration of the silence
     #[arg(long = "for", value_name = "DURATION", value_parser = seconds, default_value = "2h")]
     pub(crate) seconds: u64,
-    /// Why, for your colleagues
+    /// Reason for the silence, shown to other users
     #[arg(long, value_name = "TEXT")]
     pub(crate) comment: Option<String>,
 }
@@ -94,6 +94,7 @@ pub(crate) struct TableArgs {
 }
 
 pub(super) fn seconds(text: &str) -> Result<u64, Expected> {
-    let duration = shoal_model::time::parse_go_duration(text).filter(|it| it.subsec_nanos() == 0);
+    let duration =
+        shoal_model::primitives::time::parse_go_duration(text).filter(|it| it.subsec_nanos() == 0);
     duration.map(|it| it.as_secs()).ok_or(Expected("whole seconds, such as 90s or 2h"))
 }

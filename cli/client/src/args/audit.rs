@@ -8,13 +8,13 @@ use shoal_wire::v1::audit::{AuditKind, AuditOutcome};
 pub(crate) struct AuditArgs {
     #[command(subcommand)]
     pub(crate) command: Option<AuditCommand>,
-    /// Only records of this user or token, or of this subject at a provider
+    /// Only records of this user or token, or of this subject at an OpenID Connect provider
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<String>,
     /// Only records about this stack and its objects
     #[arg(long, value_name = "NAME")]
     pub(crate) stack: Option<String>,
-    /// Only records about this object; a service stands for its tasks too
+    /// Only records about this object; a service includes its tasks
     #[arg(long, value_name = "NAME")]
     pub(crate) object: Option<String>,
     /// Only actions that contain this text, such as `remove`
@@ -32,10 +32,10 @@ pub(crate) struct AuditArgs {
     /// Only records until a time or relative time
     #[arg(long)]
     pub(crate) until: Option<String>,
-    /// Only the newest so many records (default: 100, or all with --since)
+    /// Number of newest records to show (default: 100, or all with --since)
     #[arg(short = 'n', long, value_name = "COUNT")]
     pub(crate) tail: Option<usize>,
-    /// Go on with new records
+    /// Keep printing new records as they arrive
     #[arg(short, long)]
     pub(crate) follow: bool,
     /// Format each record using a Go template or `json`
@@ -45,17 +45,18 @@ pub(crate) struct AuditArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AuditCommand {
-    /// Show whether the managers record, what they keep, and how far they have sent it
+    /// Show whether audit logging is on, which records the managers keep, and how far they have
+    /// forwarded them
     Status {
         /// Format output using a Go template or `json`
         #[arg(long)]
         format: Option<String>,
     },
-    /// Record from now on, also in a cluster without users
+    /// Turn on audit logging, even in a cluster without users
     Start,
-    /// Record nothing but changes of the audit log and of who may log in
+    /// Turn off audit logging, except for changes to the audit log itself and to who may log in
     Stop,
-    /// Send all records to a syslog server or a URL
+    /// Forward all records to a syslog server or a URL
     Send {
         /// https://… or http://…; for syslog tcp+tls://HOST:PORT, tcp://…, udp://… or unix://PATH;
         /// `-` reads standard input
@@ -64,7 +65,7 @@ pub(crate) enum AuditCommand {
         #[arg(long)]
         name: Option<String>,
     },
-    /// Stop sending records to receivers
+    /// Stop forwarding records to receivers
     Unsend {
         #[arg(required = true, value_name = "RECEIVER")]
         names: Vec<String>,

@@ -1,6 +1,7 @@
 //! Commands on nodes and membership.
 
 use super::expected::Expected;
+use super::heading;
 use crate::args::output::{FormatArgs, ListArgs};
 use clap::{Args, Subcommand, ValueEnum};
 use shoal_wire::docker::labels::MILLISECONDS_OR_ZERO;
@@ -33,32 +34,34 @@ pub(crate) enum NodeCommand {
         /// Names or IDs (default: the current node)
         nodes: Vec<String>,
     },
-    /// Show what fills the disks of nodes
+    /// Show the disk usage of nodes
     Df(super::usage::DfArgs),
-    /// Remove unused images and the build cache from nodes; what services need stays
+    /// Remove unused images and the build cache from nodes; images that services need are kept
     Prune(super::usage::NodePruneArgs),
-    /// Move all tasks off nodes, each service in its update order, and give them no new ones
+    /// Move all tasks off nodes, following each service's update order, and schedule no new tasks
+    /// there
     Drain {
-        /// First move the volumes of services to other nodes, while their tasks run
+        /// First move the services' volumes to other nodes, while their tasks keep running
         #[arg(long)]
         move_volumes: bool,
-        /// Drain although tasks have their volumes there; they stop until the node is activated
+        /// Drain even if tasks have their volumes on the node; those tasks stop until the node is
+        /// activated
         #[arg(short, long, conflicts_with = "move_volumes")]
         force: bool,
-        /// Stop what is left after this time; 0 stops everything at once [default: 10m]
+        /// Stop the remaining tasks after this time; 0 stops all of them immediately [default: 10m]
         #[arg(long, value_name = "DURATION")]
         timeout: Option<String>,
         /// Return without waiting for the tasks to move
         #[arg(short, long)]
         detach: bool,
         /// Show where the tasks would go and whether they all fit, and change nothing
-        #[arg(long, conflicts_with_all = ["timeout", "detach"])]
+        #[arg(long, visible_alias = "dry-run", conflicts_with_all = ["timeout", "detach"])]
         plan: bool,
         /// Names or IDs (`self` for the current node)
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Show what the death of a node would cost: the quorum, services and data
+    /// Show how the failure of a node would affect the quorum, services and data
     WhatIf {
         /// Name or ID (`self` for the current node)
         node: String,
@@ -66,34 +69,35 @@ pub(crate) enum NodeCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Let drained or paused nodes take tasks again
+    /// Let drained or paused nodes accept tasks again
     Activate {
         /// Names or IDs (`self` for the current node)
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Confirm that unreachable nodes are switched off, so that their fenced tasks are replaced at
-    /// once, and after a recovery no volume waits for them
+    /// Confirm that unreachable nodes are powered off, so that their fenced tasks are replaced
+    /// immediately, and volumes don't wait for them after a recovery
     DeclareOff {
         /// Names or IDs
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Say which machine is the node, after a clone of it was booted; the other keeps its data
+    /// Choose which machine keeps a node's identity after a clone of it was booted; the other
+    /// machine keeps its data
     Choose {
         /// Name or ID (`self` for the current node)
         node: String,
         /// Address of the machine, as `shoal status` shows it
         machine: String,
     },
-    /// Say which node has the data of a path that services bind; nothing is copied
+    /// Declare which node has the data of a host path that services bind-mount; nothing is copied
     AssignPath {
-        /// The node that had this data, if several have their own
+        /// The node that had this data before, if several nodes have their own
         #[arg(long, value_name = "NODE")]
         from: Option<String>,
         /// Name or ID (`self` for the current node)
         node: String,
-        /// Absolute path on that node; the paths below it go with it
+        /// Absolute path on that node; includes the paths below it
         path: String,
     },
     /// Promote workers to managers
@@ -162,45 +166,46 @@ pub(crate) struct NodeUpdateArgs {
 pub(crate) struct InitArgs {
     #[command(flatten)]
     pub(crate) founding: FoundingFlags,
-    /// Make this manager the only one, after the others are lost for good
+    /// Make this manager the only one, after the others are permanently lost
     #[arg(long)]
     pub(crate) force_new_cluster: bool,
     /// Only show what the new cluster would keep and lose
-    #[arg(long, requires = "force_new_cluster")]
+    #[arg(long, visible_alias = "plan", requires = "force_new_cluster")]
     pub(crate) dry_run: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct FoundingFlags {
     /// Address advertised to other nodes
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NETWORK)]
     pub(crate) advertise_addr: Option<String>,
     /// Address to listen on
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NETWORK)]
     pub(crate) listen_addr: Option<String>,
     /// Address or interface for traffic between containers (default: the advertised address)
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NETWORK)]
     pub(crate) data_path_addr: Option<String>,
     /// Availability of the node
     #[arg(long)]
     pub(crate) availability: Option<Availability>,
     /// Address pool for network subnets (default 10.0.0.0/8)
-    #[arg(long = "default-addr-pool", value_name = "BLOCK")]
+    #[arg(long = "default-addr-pool", value_name = "BLOCK", help_heading = heading::NETWORK)]
     pub(crate) address_pools: Vec<String>,
     /// Prefix length of subnets allocated from the pool (default 24)
     #[arg(long = "default-addr-pool-mask-length", value_name = "LENGTH")]
+    #[arg(help_heading = heading::NETWORK)]
     pub(crate) subnet_length: Option<u8>,
     /// UDP port of WireGuard on all nodes (default 4789)
-    #[arg(long, value_name = "PORT")]
+    #[arg(long, value_name = "PORT", help_heading = heading::NETWORK)]
     pub(crate) data_path_port: Option<u16>,
     /// Address pool for the nodes' mesh addresses (default 10.255.0.0/16)
-    #[arg(long, value_name = "BLOCK")]
+    #[arg(long, value_name = "BLOCK", help_heading = heading::NETWORK)]
     pub(crate) mesh_pool: Option<String>,
     /// Interval between WireGuard key rotations (default 168h)
-    #[arg(long, value_name = "DURATION")]
+    #[arg(long, value_name = "DURATION", help_heading = heading::SECURITY)]
     pub(crate) key_rotation: Option<String>,
     /// Require a key to start a stopped manager
-    #[arg(long)]
+    #[arg(long, help_heading = heading::SECURITY)]
     pub(crate) autolock: bool,
     #[command(flatten)]
     pub(crate) settings: SettingFlags,
@@ -210,6 +215,7 @@ pub(crate) struct FoundingFlags {
 pub(crate) struct SwarmUpdateArgs {
     /// Require a key to start a stopped manager
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = heading::SECURITY)]
     pub(crate) autolock: Option<bool>,
     #[command(flatten)]
     pub(crate) settings: SettingFlags,
@@ -217,38 +223,43 @@ pub(crate) struct SwarmUpdateArgs {
     pub(crate) traefik: TraefikFlags,
 }
 
-/// Those of Traefik's own settings that decide what its labels open.
+// The equivalents of the Traefik settings that determine which services its labels expose.
 #[derive(Debug, Args)]
 pub(crate) struct TraefikFlags {
-    /// Also open the services that lack the label traefik.enable
+    /// Also expose the services that lack the label traefik.enable
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = heading::TRAEFIK)]
     pub(crate) traefik_exposed_by_default: Option<bool>,
-    /// Open only the services with one of these labels; replaces the list; or none
-    #[arg(long, value_name = "NAME=VALUE")]
+    /// Expose only the services with one of these labels. Replaces the current list; `none` clears
+    /// it
+    #[arg(long, value_name = "NAME=VALUE", help_heading = heading::TRAEFIK)]
     pub(crate) traefik_public_label: Vec<String>,
-    /// An unknown label that protects nothing: NAME, NAME=VALUE or PREFIX*; replaces the list; or
-    /// none
-    #[arg(long, value_name = "LABEL")]
+    /// An unknown label that is safe to ignore because it restricts no access: NAME, NAME=VALUE or
+    /// PREFIX*. Replaces the current list; `none` clears it
+    #[arg(long, value_name = "LABEL", help_heading = heading::TRAEFIK)]
     pub(crate) traefik_harmless_label: Vec<String>,
-    /// What an entry point of Traefik was: http, https or private; replaces the list; or none
-    #[arg(long, value_name = "NAME=KIND")]
+    /// The kind of a Traefik entry point: http, https or private. Replaces the current list; `none`
+    /// clears it
+    #[arg(long, value_name = "NAME=KIND", help_heading = heading::TRAEFIK)]
     pub(crate) traefik_entrypoint: Vec<String>,
-    /// A config with a file of Traefik's file provider; replaces the list; or none
-    #[arg(long, value_name = "CONFIG")]
+    /// A config that contains a file for Traefik's file provider. Replaces the current list; `none`
+    /// clears it
+    #[arg(long, value_name = "CONFIG", help_heading = heading::TRAEFIK)]
     pub(crate) traefik_config: Vec<String>,
-    /// List what Traefik's labels open, but do not ask
-    #[arg(short, long)]
+    /// List what Traefik's labels expose, but do not prompt for confirmation
+    #[arg(short, long, visible_alias = "yes", visible_short_alias = 'y')]
+    #[arg(help_heading = heading::TRAEFIK)]
     pub(crate) force: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct AuthorityFlags {
     /// Validity period of node certificates
-    #[arg(long, value_name = "DURATION")]
+    #[arg(long, value_name = "DURATION", help_heading = heading::SECURITY)]
     pub(crate) cert_expiry: Option<String>,
-    /// A service that signs certificates: protocol=cfssl,url=URL[,cacert=FILE][,profile=NAME], or
+    /// External CA that signs certificates: protocol=cfssl,url=URL[,cacert=FILE][,profile=NAME], or
     /// none
-    #[arg(long, value_name = "SPEC")]
+    #[arg(long, value_name = "SPEC", help_heading = heading::SECURITY)]
     pub(crate) external_ca: Vec<String>,
 }
 
@@ -256,38 +267,41 @@ pub(crate) struct AuthorityFlags {
 pub(crate) struct SettingFlags {
     #[command(flatten)]
     pub(crate) authority: AuthorityFlags,
-    /// Number of Raft snapshots kept beside the newest
-    #[arg(long, value_name = "NUMBER")]
+    /// Number of Raft snapshots to keep in addition to the newest
+    #[arg(long, value_name = "NUMBER", help_heading = heading::RAFT)]
     pub(crate) max_snapshots: Option<u64>,
-    /// Period of the nodes' heartbeats
-    #[arg(long, value_name = "DURATION")]
+    /// Interval between the nodes' heartbeats
+    #[arg(long, value_name = "DURATION", help_heading = heading::RAFT)]
     pub(crate) dispatcher_heartbeat: Option<String>,
-    /// How long the leader may be silent before an election, in steps of 50 ms (default 10). Raise
-    /// it for managers that are far apart. Each manager applies it when it restarts
-    #[arg(long, value_name = "NUMBER")]
+    /// How long the leader may be unreachable before an election, in ticks of 50 ms (default 10).
+    /// Raise it if the latency between managers is high. Each manager applies it when it restarts
+    #[arg(long, value_name = "NUMBER", help_heading = heading::RAFT)]
     pub(crate) election_tick: Option<u32>,
     /// Number of log entries between Raft snapshots
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER", help_heading = heading::RAFT)]
     pub(crate) snapshot_interval: Option<u64>,
     /// Number of finished tasks kept per slot; -1: all
-    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true, help_heading = heading::RAFT)]
     pub(crate) task_history_limit: Option<i64>,
-    /// Whether tasks reach the cloud's metadata service without asking for it: closed (in a new
-    /// cluster) or open
-    #[arg(long, value_name = "MODE")]
+    /// Whether tasks can reach the cloud's metadata service by default: closed (in a new cluster)
+    /// or open
+    #[arg(long, value_name = "MODE", help_heading = heading::SECURITY)]
     pub(crate) cloud_metadata: Option<shoal_wire::docker::settings::CloudMetadata>,
-    /// Believe the forwarded headers of these peers of the ingress nodes; replaces the list; or
-    /// none
-    #[arg(long, value_name = "CIDR")]
+    /// Trust the forwarded headers of proxies at these addresses. Replaces the current list; `none`
+    /// clears it
+    #[arg(long, value_name = "CIDR", help_heading = heading::INGRESS)]
     pub(crate) trusted_proxy: Vec<String>,
     /// Expect the PROXY protocol from trusted proxies
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = heading::INGRESS)]
     pub(crate) proxy_protocol: Option<bool>,
-    /// Log each request of the routes on its ingress node
+    /// Log every request to a route on the ingress node that serves it
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = heading::INGRESS)]
     pub(crate) access_log: Option<bool>,
-    /// Make routes from Traefik's labels on services
+    /// Create routes from Traefik's labels on services
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = heading::TRAEFIK)]
     pub(crate) traefik_labels: Option<bool>,
 }
 
@@ -299,7 +313,7 @@ pub(crate) struct CaArgs {
     /// The new root certificate, in PEM
     #[arg(long, value_name = "FILE", requires = "rotate")]
     pub(crate) ca_cert: Option<PathBuf>,
-    /// Its ECDSA or RSA key, in PEM
+    /// The ECDSA or RSA key of the new root certificate, in PEM
     #[arg(long, value_name = "FILE", requires = "ca_cert")]
     pub(crate) ca_key: Option<PathBuf>,
     #[command(flatten)]
@@ -316,14 +330,15 @@ pub(crate) struct CaArgs {
 pub(crate) struct BackupArgs {
     #[command(flatten)]
     pub(crate) settings: StateBackupFlags,
-    /// Make no more backups to the repository; those in it stay
+    /// Turn off backups to the repository; existing backups are kept
     #[arg(long, conflicts_with = "StateBackupFlags")]
     pub(crate) off: bool,
-    /// Check the repository and rehearse a restore now, instead of making a backup
+    /// Check the repository and run a restore test now, instead of creating a backup
     #[arg(long, conflicts_with_all = ["off", "key_file", "force", "file"])]
+    #[arg(help_heading = heading::CHECKS)]
     pub(crate) check: bool,
-    /// First tell a restored cluster that it is the real one, and may remove old backups. Any other
-    /// cluster takes its repository as it is, with unknown or missing backups
+    /// First mark a restored cluster as production, so that it may delete expired backups. In any
+    /// other cluster, accept the repository's unknown or missing backups
     #[arg(long, conflicts_with_all = ["off", "key_file", "force", "file"])]
     pub(crate) accept: bool,
     /// File with the key that encrypts FILE; created if it does not exist
@@ -332,70 +347,73 @@ pub(crate) struct BackupArgs {
     /// Write this manager's state to FILE even if there is no quorum
     #[arg(short, long, requires = "file", conflicts_with_all = ["StateBackupFlags", "off"])]
     pub(crate) force: bool,
-    /// Write the state alone to this file, instead of to the repository
+    /// Write only the cluster's state to this file, instead of backing up to the repository
     #[arg(requires = "key_file", conflicts_with_all = ["StateBackupFlags", "off"])]
     pub(crate) file: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct StateBackupFlags {
-    /// A repository of restic that no volume uses: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, rest:URL,
-    /// or a path on the leader
+    /// A restic repository that no volume uses: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, rest:URL, or
+    /// a path on the leader
     #[arg(long, value_name = "URL")]
     pub(crate) to: Option<String>,
     /// The secret with RESTIC_PASSWORD=… and the other credentials (default: cluster-backup)
     #[arg(long)]
     pub(crate) secret: Option<String>,
-    /// When to back up, in UTC: five fields of cron, @hourly or '@every 90m'; '' for never
+    /// Backup schedule in UTC: a five-field cron expression, @hourly or '@every 90m'; '' for never
     #[arg(long, value_name = "CRON")]
     pub(crate) schedule: Option<String>,
     /// Keep the last N backups. Without any --keep flag, all are kept
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_last: Option<u32>,
-    /// Keep one backup of each of the last N hours
-    #[arg(long, value_name = "N")]
+    /// Keep one backup for each of the last N hours
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_hourly: Option<u32>,
-    /// Keep one backup of each of the last N days
-    #[arg(long, value_name = "N")]
+    /// Keep one backup for each of the last N days
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_daily: Option<u32>,
-    /// Keep one backup of each of the last N weeks
-    #[arg(long, value_name = "N")]
+    /// Keep one backup for each of the last N weeks
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_weekly: Option<u32>,
-    /// Keep one backup of each of the last N months
-    #[arg(long, value_name = "N")]
+    /// Keep one backup for each of the last N months
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_monthly: Option<u32>,
-    /// Keep one backup of each of the last N years
-    #[arg(long, value_name = "N")]
+    /// Keep one backup for each of the last N years
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_yearly: Option<u32>,
-    /// Beside those, keep all backups that are younger than this (default 24h)
+    /// Also keep all backups that are newer than this (default 24h)
     #[arg(long, value_name = "DURATION", value_parser = milliseconds_or_zero)]
+    #[arg(help_heading = heading::RETENTION)]
     pub(crate) keep_all_for: Option<u64>,
-    /// Time between two checks of the repository; 0: never (default 168h, a week)
+    /// Interval between repository checks; 0 for never (default 168h, a week)
     #[arg(long, value_name = "DURATION", value_parser = milliseconds_or_zero)]
+    #[arg(help_heading = heading::CHECKS)]
     pub(crate) check_every: Option<u64>,
-    /// Time between two rehearsals of a restore; 0: never (default 24h)
+    /// Interval between restore tests; 0 for never (default 24h)
     #[arg(long, value_name = "DURATION", value_parser = milliseconds_or_zero)]
+    #[arg(help_heading = heading::CHECKS)]
     pub(crate) verify_every: Option<u64>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// The repository of `swarm backup --to`. Its images are loaded too, and this node begins
-    /// paused
+    /// Restore from this repository of `swarm backup --to`. Its images are loaded too, and this
+    /// node starts paused
     #[arg(long, value_name = "URL", conflicts_with_all = ["key_file", "file"])]
     pub(crate) from: Option<String>,
-    /// File with the content of the repository's secret (default: RESTIC_PASSWORD and AWS_… of the
-    /// environment)
+    /// File with the content of the repository's secret (default: the environment variables
+    /// RESTIC_PASSWORD and AWS_…)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["key_file", "file"])]
     pub(crate) credentials: Option<PathBuf>,
-    /// The snapshot in the repository (default: the newest)
+    /// The restic snapshot to restore (default: the newest)
     #[arg(long, value_name = "ID", conflicts_with_all = ["key_file", "file"])]
     pub(crate) snapshot: Option<String>,
     /// File with the key of the backup
     #[arg(long, value_name = "FILE", required_unless_present = "from")]
     pub(crate) key_file: Option<PathBuf>,
-    /// Only verify the backup, and show what it holds
-    #[arg(long)]
+    /// Only verify the backup, and show what it contains
+    #[arg(long, visible_alias = "plan")]
     pub(crate) dry_run: bool,
     /// Address advertised to other nodes
     #[arg(long)]
@@ -403,7 +421,7 @@ pub(crate) struct RestoreArgs {
     /// Address to listen on
     #[arg(long)]
     pub(crate) listen_addr: Option<String>,
-    /// The backup
+    /// The backup file
     #[arg(required_unless_present = "from")]
     pub(crate) file: Option<PathBuf>,
 }

@@ -1,5 +1,6 @@
 //! Commands on containers.
 
+use super::heading;
 use crate::args::network::EndpointFlags;
 use crate::args::output::{FormatArgs, ListArgs};
 use crate::args::resources::{DeviceFlags, LimitFlags};
@@ -9,25 +10,25 @@ use clap::{ArgAction, Args, ValueEnum};
 #[derive(Debug, Default, Args)]
 pub(crate) struct HealthFlags {
     /// Command to run to check health
-    #[arg(long)]
+    #[arg(long, help_heading = heading::HEALTH)]
     pub(crate) health_cmd: Option<String>,
     /// Time between health checks
-    #[arg(long)]
+    #[arg(long, help_heading = heading::HEALTH)]
     pub(crate) health_interval: Option<String>,
     /// Maximum time to allow one check to run
-    #[arg(long)]
+    #[arg(long, help_heading = heading::HEALTH)]
     pub(crate) health_timeout: Option<String>,
     /// Consecutive failures needed to report unhealthy
-    #[arg(long)]
+    #[arg(long, help_heading = heading::HEALTH)]
     pub(crate) health_retries: Option<i64>,
     /// Start period during which failed checks are not counted
-    #[arg(long)]
+    #[arg(long, help_heading = heading::HEALTH)]
     pub(crate) health_start_period: Option<String>,
     /// Time between health checks during the start period
-    #[arg(long)]
+    #[arg(long, help_heading = heading::HEALTH)]
     pub(crate) health_start_interval: Option<String>,
     /// Disable any health check specified by the image
-    #[arg(long)]
+    #[arg(long, help_heading = heading::HEALTH)]
     pub(crate) no_healthcheck: bool,
 }
 
@@ -56,94 +57,95 @@ pub(crate) struct ContainerFlags {
     #[arg(short, long)]
     pub(crate) tty: bool,
     /// Set an environment variable: KEY=VALUE
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = heading::VARIABLES)]
     pub(crate) env: Vec<String>,
     /// Read environment variables from a file
-    #[arg(long)]
+    #[arg(long, help_heading = heading::VARIABLES)]
     pub(crate) env_file: Vec<String>,
     /// Set a label
-    #[arg(short, long = "label")]
+    #[arg(short, long = "label", help_heading = heading::VARIABLES)]
     pub(crate) labels: Vec<String>,
     /// Read labels from a file
-    #[arg(long)]
+    #[arg(long, help_heading = heading::VARIABLES)]
     pub(crate) label_file: Vec<String>,
     /// Publish a port: [[IP:]HOSTPORT:]PORT[/PROTOCOL]
-    #[arg(short, long = "publish")]
+    #[arg(short, long = "publish", help_heading = heading::NETWORK)]
     pub(crate) ports: Vec<String>,
     /// Publish all exposed ports to free host ports
-    #[arg(short = 'P', long)]
+    #[arg(short = 'P', long, help_heading = heading::NETWORK)]
     pub(crate) publish_all: bool,
     /// Expose a port without publishing it: PORT[-PORT][/PROTOCOL]
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NETWORK)]
     pub(crate) expose: Vec<String>,
     /// Mount a host path or a volume: SOURCE:TARGET[:ro]
-    #[arg(short, long = "volume")]
+    #[arg(short, long = "volume", help_heading = heading::STORAGE)]
     pub(crate) volumes: Vec<String>,
     /// Attach a file system mount: type=volume,source=NAME,target=PATH
-    #[arg(long = "mount")]
+    #[arg(long = "mount", help_heading = heading::STORAGE)]
     pub(crate) mounts: Vec<String>,
     /// Mount all volumes of another container: CONTAINER[:ro]
-    #[arg(long)]
+    #[arg(long, help_heading = heading::STORAGE)]
     pub(crate) volumes_from: Vec<String>,
     /// Driver of the container's new volumes
-    #[arg(long)]
+    #[arg(long, help_heading = heading::STORAGE)]
     pub(crate) volume_driver: Option<String>,
     /// Mount a tmpfs directory: PATH[:OPTIONS]
-    #[arg(long)]
+    #[arg(long, help_heading = heading::STORAGE)]
     pub(crate) tmpfs: Vec<String>,
     /// Connect to a network: bridge, host, none, container:NAME, NETWORK, or name=NETWORK with any
     /// of alias, ip, ip6, mac-address, link-local-ip, driver-opt, gw-priority
     #[arg(long = "network", visible_alias = "net", value_name = "NETWORK")]
+    #[arg(help_heading = heading::NETWORK)]
     pub(crate) networks: Vec<String>,
     #[command(flatten)]
     pub(crate) endpoint: EndpointFlags,
     /// MAC address on the first network
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NETWORK)]
     pub(crate) mac_address: Option<String>,
     /// Add an alias on the first network
-    #[arg(long = "network-alias", visible_alias = "net-alias")]
+    #[arg(long = "network-alias", visible_alias = "net-alias", help_heading = heading::NETWORK)]
     pub(crate) network_aliases: Vec<String>,
     /// Container host name
-    #[arg(short = 'h', long)]
+    #[arg(short = 'h', long, help_heading = heading::NETWORK)]
     pub(crate) hostname: Option<String>,
     /// Print help
     #[arg(long, action = ArgAction::Help)]
     pub(crate) help: Option<bool>,
     /// PID namespace to use: host, container:NAME
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NAMESPACES)]
     pub(crate) pid: Option<String>,
     /// IPC namespace to use: private, shareable, host, none, container:NAME
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NAMESPACES)]
     pub(crate) ipc: Option<String>,
     /// UTS namespace to use: host
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NAMESPACES)]
     pub(crate) uts: Option<String>,
     /// Cgroup namespace to use: host, private
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NAMESPACES)]
     pub(crate) cgroupns: Option<String>,
     /// Container NIS domain name
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NETWORK)]
     pub(crate) domainname: Option<String>,
     /// User namespace to use: host
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NAMESPACES)]
     pub(crate) userns: Option<String>,
     /// Add a custom host-to-IP mapping: HOST:IP
-    #[arg(long = "add-host")]
+    #[arg(long = "add-host", help_heading = heading::NETWORK)]
     pub(crate) hosts: Vec<String>,
     /// Set a custom DNS server
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NETWORK)]
     pub(crate) dns: Vec<String>,
     /// Set a custom DNS search domain
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NETWORK)]
     pub(crate) dns_search: Vec<String>,
     /// Set a DNS option
-    #[arg(long, alias = "dns-opt")]
+    #[arg(long, alias = "dns-opt", help_heading = heading::NETWORK)]
     pub(crate) dns_option: Vec<String>,
     /// User to run as: NAME|UID[:GROUP|GID]
-    #[arg(short, long)]
+    #[arg(short, long, help_heading = heading::SECURITY)]
     pub(crate) user: Option<String>,
     /// Add a supplementary group
-    #[arg(long)]
+    #[arg(long, help_heading = heading::SECURITY)]
     pub(crate) group_add: Vec<String>,
     /// Working directory in the container
     #[arg(short, long)]
@@ -155,63 +157,63 @@ pub(crate) struct ContainerFlags {
     #[arg(long, default_value = "no")]
     pub(crate) restart: String,
     /// Mount the root file system read-only
-    #[arg(long)]
+    #[arg(long, help_heading = heading::STORAGE)]
     pub(crate) read_only: bool,
     /// Run an init inside the container that reaps processes
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) init: Option<bool>,
     /// Give the container all of the daemon's capabilities and access to all devices
-    #[arg(long)]
+    #[arg(long, help_heading = heading::SECURITY)]
     pub(crate) privileged: bool,
     /// Add a Linux capability
-    #[arg(long)]
+    #[arg(long, help_heading = heading::SECURITY)]
     pub(crate) cap_add: Vec<String>,
     /// Drop a Linux capability
-    #[arg(long)]
+    #[arg(long, help_heading = heading::SECURITY)]
     pub(crate) cap_drop: Vec<String>,
     /// Security option: no-new-privileges, seccomp=FILE|unconfined, apparmor=PROFILE,
     /// systempaths=unconfined
-    #[arg(long)]
+    #[arg(long, help_heading = heading::SECURITY)]
     pub(crate) security_opt: Vec<String>,
     #[command(flatten)]
     pub(crate) limits: LimitFlags,
     /// Tendency to swap (0 to 100)
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(long, allow_hyphen_values = true, help_heading = heading::RESOURCES)]
     pub(crate) memory_swappiness: Option<i64>,
     /// Disable the OOM killer
-    #[arg(long)]
+    #[arg(long, help_heading = heading::RESOURCES)]
     pub(crate) oom_kill_disable: bool,
     /// Parent control group
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NAMESPACES)]
     pub(crate) cgroup_parent: Option<String>,
     /// Option of the writable layer: size=SIZE
-    #[arg(long)]
+    #[arg(long, help_heading = heading::STORAGE)]
     pub(crate) storage_opt: Vec<String>,
     /// Runtime to use
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NAMESPACES)]
     pub(crate) runtime: Option<String>,
     /// Isolation technology: default
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NAMESPACES)]
     pub(crate) isolation: Option<String>,
     /// Add an annotation for the runtime: KEY=VALUE
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NAMESPACES)]
     pub(crate) annotation: Vec<String>,
     /// Mount the daemon's socket, and copy your registry credentials into the container
-    #[arg(long)]
+    #[arg(long, help_heading = heading::SECURITY)]
     pub(crate) use_api_socket: bool,
     /// Set a ulimit: NAME=SOFT[:HARD]
-    #[arg(long = "ulimit")]
+    #[arg(long = "ulimit", help_heading = heading::RESOURCES)]
     pub(crate) ulimits: Vec<String>,
     /// Set a kernel parameter: KEY=VALUE
-    #[arg(long = "sysctl")]
+    #[arg(long = "sysctl", help_heading = heading::NAMESPACES)]
     pub(crate) sysctls: Vec<String>,
     #[command(flatten)]
     pub(crate) devices: DeviceFlags,
     /// Size of /dev/shm
-    #[arg(long)]
+    #[arg(long, help_heading = heading::RESOURCES)]
     pub(crate) shm_size: Option<String>,
     /// Tune the host's OOM preferences (-1000 to 1000)
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(long, allow_hyphen_values = true, help_heading = heading::RESOURCES)]
     pub(crate) oom_score_adj: Option<i32>,
     /// Signal to stop the container
     #[arg(long)]
@@ -222,10 +224,10 @@ pub(crate) struct ContainerFlags {
     #[command(flatten)]
     pub(crate) health: HealthFlags,
     /// Log driver
-    #[arg(long)]
+    #[arg(long, help_heading = heading::LOGGING)]
     pub(crate) log_driver: Option<String>,
     /// Log driver option
-    #[arg(long = "log-opt")]
+    #[arg(long = "log-opt", help_heading = heading::LOGGING)]
     pub(crate) log_opts: Vec<String>,
     /// When to pull the image
     #[arg(long, default_value = "missing")]
@@ -359,7 +361,8 @@ pub(crate) struct LogsArgs {
     pub(crate) details: bool,
     #[command(flatten)]
     pub(crate) logs: LogFlags,
-    /// Name or ID of a container, or else of a service; . is all of this folder's stack
+    /// Name or ID of a container, or else of a service; . means all services of the current
+    /// directory's stack
     #[arg(default_value = super::here::HERE)]
     pub(crate) container: String,
 }
@@ -523,7 +526,7 @@ pub(crate) struct TopArgs {
     /// Print the cluster's tables once and exit
     #[arg(long)]
     pub(crate) no_stream: bool,
-    /// Name or ID, then options of ps(1); without it, the nodes and services of the cluster
+    /// Name or ID, followed by options for ps(1); if omitted, show the cluster's nodes and services
     #[arg(trailing_var_arg = true, value_name = "CONTAINER")]
     pub(crate) words: Vec<String>,
 }

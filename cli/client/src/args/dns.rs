@@ -7,24 +7,24 @@ use clap::{Args, Subcommand};
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum DnsCommand {
-    /// List the names of the routes with their records
+    /// List the routes' host names with their DNS records
     #[command(visible_alias = "list")]
     Ls(TableArgs),
-    /// Show the names and the settings in detail
+    /// Show the host names and the settings in detail
     Inspect(FormatArgs),
-    /// Keep the records from now on, at the provider that `shoal cert config` has set
+    /// Manage the DNS records automatically, at the provider set with `shoal cert config`
     Enable(SettingsArgs),
-    /// Stop keeping the records; they stay as they are
+    /// Stop managing the DNS records; existing records are left unchanged
     Disable,
     /// Change the settings of the records
     #[command(arg_required_else_help = true)]
     Update(SettingsArgs),
-    /// Replace the A, AAAA and CNAME records of names with the cluster's
+    /// Replace the existing A, AAAA and CNAME records of host names with the cluster's records
     Adopt {
-        /// Names of routes
+        /// Host names of routes
         #[arg(value_name = "NAME", required_unless_present = "all")]
         names: Vec<String>,
-        /// Every name that is listed as taken
+        /// Adopt every host name that is listed as taken
         #[arg(long, conflicts_with = "names")]
         all: bool,
     },
@@ -32,16 +32,17 @@ pub(crate) enum DnsCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct SettingsArgs {
-    /// How long resolvers keep a record (at first 60s)
+    /// How long resolvers may cache a record (initially 60s)
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) ttl: Option<u64>,
-    /// How long a name keeps its records after its last route (at first 1h)
+    /// How long a host name's records are kept after its last route is removed (initially 1h)
     #[arg(long, value_name = "DURATION", value_parser = seconds)]
     pub(crate) keep: Option<u64>,
-    /// Name the floating addresses, if there are any, in place of the nodes' own (at first true)
+    /// Point the records at the floating IPs, if there are any, instead of the nodes' own addresses
+    /// (initially true)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) floating: Option<bool>,
-    /// Leave this name and its records to you; *.DOMAIN also stands for the names that it covers
+    /// Do not manage the records of this name; *.DOMAIN also matches the names that it covers
     #[arg(long, value_name = "NAME")]
     pub(crate) ignore_add: Vec<String>,
     /// Stop ignoring this name

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 
 #[derive(Debug, Args)]
 pub(crate) struct EnvArgs {
-    /// Name of the stack (default: that of this folder)
+    /// Name of the stack (default: the current directory's stack)
     #[arg(short = 'p', long, alias = "project-name", global = true, default_value = HERE, hide_default_value = true)]
     pub(crate) stack: String,
     #[command(subcommand)]
@@ -17,7 +17,7 @@ pub(crate) enum EnvCommand {
     /// List the stored variables
     #[command(visible_alias = "list")]
     Ls {
-        /// Show the values too, apart from those that only secrets use
+        /// Also show the values, except for those that only secrets use
         #[arg(long)]
         show_values: bool,
         /// Format output using a Go template, `table TEMPLATE` or `json`
@@ -26,19 +26,20 @@ pub(crate) enum EnvCommand {
     },
     /// Store variables for the next deployment
     Set {
-        /// Only in this env_file of the stack (default: wherever it has the name, or else in .env)
+        /// Set them only in this env_file of the stack (default: in every file that has the
+        /// variable, or else in .env)
         #[arg(long)]
         file: Option<String>,
-        /// Without a value, it is asked for, or read from standard input
+        /// If the value is omitted, it is prompted for or read from standard input
         #[arg(required = true, value_name = "NAME[=VALUE]")]
         variables: Vec<String>,
     },
-    /// Review the values that deployers have set, so that they may get an admin's rights
+    /// Review and accept the values that deployers have set, so that they count as set by an admin
     Accept,
     /// Remove stored variables
     #[command(visible_aliases = ["remove", "unset"])]
     Rm {
-        /// Only from this env_file of the stack
+        /// Remove them only from this env_file of the stack
         #[arg(long)]
         file: Option<String>,
         #[arg(required = true, value_name = "NAME")]

@@ -1,6 +1,6 @@
 //! Commands that have two names, such as `shoal run` and `shoal container run`, and their groups.
 
-use crate::args::output::PruneArgs;
+use crate::args::output::{PruneArgs, SafePruneArgs};
 use crate::args::{cluster, container, image};
 use clap::Subcommand;
 use std::path::PathBuf;
@@ -38,9 +38,9 @@ pub(crate) enum SwarmGroup {
     },
     /// Show or rotate the root certificate
     Ca(cluster::CaArgs),
-    /// Back the cluster's state up now, and store how that is done; or write it to a file
+    /// Back up the cluster's state now and save the backup settings, or write the state to a file
     Backup(cluster::BackupArgs),
-    /// Make this machine the only manager of the cluster in a backup
+    /// Restore a cluster from a backup, with this machine as its only manager
     Restore(cluster::RestoreArgs),
 }
 
@@ -152,7 +152,7 @@ pub(crate) enum ImageCommand {
         #[arg(short, long)]
         all: bool,
         #[command(flatten)]
-        args: PruneArgs,
+        args: SafePruneArgs,
     },
     #[command(flatten)]
     Action(ImageAction),
@@ -175,6 +175,6 @@ pub(crate) enum ImageAction {
     Import(image::ImportArgs),
     /// Write images to a tar archive
     Save(image::SaveArgs),
-    /// Show the steps that made an image
+    /// Show the history of an image
     History(image::HistoryArgs),
 }

@@ -48,7 +48,7 @@ pub(crate) struct TransferArgs {
 pub(crate) struct PushArgs {
     #[command(flatten)]
     pub(crate) transfer: TransferArgs,
-    /// Send it to every node of the cluster instead of a registry
+    /// Push the image to every node of the cluster instead of a registry
     #[arg(long, conflicts_with_all = ["all_tags", "compression"])]
     pub(crate) cluster: bool,
     /// Compression for uncompressed layers (default: gzip)
@@ -194,7 +194,7 @@ pub(crate) struct HistoryArgs {
     /// Only this platform (e.g. linux/arm64)
     #[arg(long, value_delimiter = ',')]
     pub(crate) platform: Vec<String>,
-    /// Round sizes and times
+    /// Print sizes and dates in a human-readable format
     #[arg(short = 'H', long, action = ArgAction::Set, num_args = 0..=1, require_equals = true,
           default_value_t = true, default_missing_value = "true")]
     pub(crate) human: bool,

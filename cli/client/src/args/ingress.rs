@@ -13,48 +13,47 @@ pub(crate) enum IngressCommand {
     Ls(TableArgs),
     /// Show the ingress nodes and the settings in detail
     Inspect(FormatArgs),
-    /// Confirm the public addresses at which visitors reach a node
+    /// Confirm the public addresses at which clients reach a node
     Address {
         /// Name or ID
         node: String,
-        /// One IPv4 address, one IPv6 address, or both; they replace the earlier ones
+        /// One IPv4 address, one IPv6 address, or both; they replace the current addresses
         #[arg(value_name = "ADDRESS", required_unless_present = "rm")]
         addresses: Vec<String>,
-        /// Forget the node's addresses
+        /// Remove the node's confirmed addresses
         #[arg(long, conflicts_with = "addresses")]
         rm: bool,
     },
-    /// Manage addresses that move to a node in service
+    /// Manage floating IPs, which move to an ingress node that is in service
     #[command(subcommand)]
     Floating(FloatingCommand),
-    /// Keep the DNS records of the routes' names in line with the nodes in service
+    /// Manage DNS records that point the routes' host names at the nodes in service
     #[command(subcommand)]
     Dns(super::dns::DnsCommand),
-    /// Take a node out of service until it has restarted, and wait until visitors go elsewhere
+    /// Take a node out of service until it has restarted, and wait until clients use other nodes
     Leave {
         /// Name or ID
         node: String,
-        /// Without a restart, it stays out for this long
+        /// How long the node stays out of service if it does not restart
         #[arg(long = "for", value_name = "DURATION", value_parser = seconds, default_value = "1h")]
         seconds: u64,
     },
-    /// Let a node that has left serve again, and wait until it does
+    /// Return a node to service after `ingress leave`, and wait until it serves
     Return {
         /// Name or ID
         node: String,
     },
-    /// Change how long a node that leaves waits for its visitors
+    /// Change how long a node that leaves service waits for clients to switch to other nodes
     Update(UpdateArgs),
 }
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("setting").required(true).multiple(true))]
 pub(crate) struct UpdateArgs {
-    /// The longest wait before a reboot, an upgrade or a removal (at first 2m)
+    /// Maximum wait before a reboot, an upgrade or a removal (initially 2m)
     #[arg(long, value_name = "DURATION", value_parser = seconds, group = "setting")]
     pub(crate) leave_timeout: Option<u64>,
-    /// The time that your load balancer needs to notice that a node has left or returned (at first
-    /// 1m)
+    /// Time that your load balancer needs to notice that a node has left or returned (initially 1m)
     #[arg(long, value_name = "DURATION", value_parser = seconds, group = "setting")]
     pub(crate) balancer_delay: Option<u64>,
 }
@@ -62,12 +61,12 @@ pub(crate) struct UpdateArgs {
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum FloatingCommand {
-    /// Add a floating address or change how it moves, and wait until a node holds it
+    /// Add a floating IP or change how it moves, and wait until a node owns it
     Add(FloatingArgs),
-    /// List the floating addresses, and the nodes that hold them
+    /// List the floating IPs, and the nodes that own them
     #[command(visible_alias = "list")]
     Ls(TableArgs),
-    /// Remove floating addresses from the cluster, and from their nodes
+    /// Remove floating IPs from the cluster and from their nodes
     #[command(visible_alias = "remove")]
     Rm {
         /// IPv4 or IPv6
@@ -78,25 +77,25 @@ pub(crate) enum FloatingCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct FloatingArgs {
-    /// IPv4 or IPv6, without a prefix length. Without --hetzner or --hook, it is announced on the
-    /// nodes' shared link
+    /// IPv4 or IPv6 address, without a prefix length. Without --hetzner or --hook, it is announced
+    /// on the nodes' shared local network
     pub(crate) address: IpAddr,
-    /// The network interface of that link (default: the one whose network contains the address)
+    /// Network interface to announce it on (default: the one whose subnet contains the address)
     #[arg(long, value_name = "NAME", conflicts_with_all = ["hetzner", "hetzner_api", "hook", "hook_secret"])]
     pub(crate) interface: Option<String>,
-    /// It is a Floating IP at Hetzner: the secret that holds the Cloud API token
+    /// Manage it as a Hetzner Floating IP, with the Cloud API token in this secret
     #[arg(long, value_name = "SECRET", conflicts_with_all = ["hook", "hook_secret"])]
     pub(crate) hetzner: Option<String>,
-    /// Another URL for Hetzner's API
+    /// Override the URL of Hetzner's API
     #[arg(long, value_name = "URL", requires = "hetzner", conflicts_with = "hook")]
     pub(crate) hetzner_api: Option<String>,
-    /// Post to this URL to have the address routed to a node
+    /// Send a POST request to this URL to route the address to a node
     #[arg(long, value_name = "URL")]
     pub(crate) hook: Option<String>,
-    /// The secret that holds the hook's header Authorization
+    /// The secret with the hook's Authorization header
     #[arg(long, value_name = "SECRET", requires = "hook")]
     pub(crate) hook_secret: Option<String>,
-    /// Do not wait for a node to hold it
+    /// Do not wait until a node owns the address
     #[arg(short, long)]
     pub(crate) detach: bool,
 }

@@ -8,12 +8,13 @@ use std::path::PathBuf;
 #[derive(Debug, Args)]
 pub struct InstallArgs {
     /// Only show what would change
-    #[arg(long)]
+    #[arg(long, visible_alias = "plan")]
     pub dry_run: bool,
-    /// Add this user to the group `shoal`, whose members may use the daemon and so become root
+    /// Add this user to the group `shoal`, whose members can use the daemon, which is equivalent to
+    /// root access
     #[arg(long, value_name = "NAME")]
     pub user: Option<String>,
-    /// Only write the files of a package, below DIR/usr
+    /// Only write the files for a distribution package, under DIR/usr
     #[arg(long, value_name = "DIR", conflicts_with = "user")]
     pub root: Option<PathBuf>,
 }
@@ -21,7 +22,7 @@ pub struct InstallArgs {
 #[derive(Debug, Args)]
 pub struct UninstallArgs {
     /// Only show what would change
-    #[arg(long)]
+    #[arg(long, visible_alias = "plan")]
     pub dry_run: bool,
     /// Also delete all images, containers and volumes, the settings and the group
     #[arg(long)]
@@ -42,24 +43,26 @@ pub(crate) enum MachineCommand {
     Upgrade(UpgradeArgs),
     /// Reboot the machines of nodes, one after the other
     Reboot(RebootArgs),
-    /// Put a new machine in the place of a dead or a live node, with its role, labels and data
+    /// Replace a failed or running node with a new machine, which takes over its role, labels and
+    /// data
     Replace(ReplaceArgs),
-    /// Drain nodes, take them out of the cluster, and uninstall Shoal there
+    /// Drain nodes, remove them from the cluster, and uninstall Shoal from their machines
     #[command(visible_alias = "remove")]
     Rm(RemoveArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct BinaryFlags {
-    /// Send this binary instead of the one of the client's version; repeat it for several
-    /// architectures
+    /// Install this binary instead of the release that matches the client's version; repeat the
+    /// flag for several architectures
     #[arg(long = "binary", value_name = "FILE")]
     pub(crate) files: Vec<PathBuf>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct AddressFlags {
-    /// Address or interface advertised to other nodes (default: the one that leads to the managers)
+    /// Address or interface advertised to other nodes (default: the one with a route to the
+    /// managers)
     #[arg(long)]
     pub(crate) advertise_addr: Option<String>,
     /// Address or interface for traffic between containers (default: the advertised address)
@@ -76,7 +79,7 @@ pub(crate) struct MachineInitArgs {
     pub(crate) binaries: BinaryFlags,
     #[command(flatten)]
     pub(crate) founding: FoundingFlags,
-    /// Where ssh logs in, as root or as a user with sudo; HOST may end in :PORT
+    /// SSH destination, as root or as a user with sudo; HOST may end in :PORT
     #[arg(value_name = "USER@HOST")]
     pub(crate) destination: Destination,
 }
@@ -90,7 +93,7 @@ pub(crate) struct AddArgs {
     pub(crate) addresses: AddressFlags,
     #[command(flatten)]
     pub(crate) binaries: BinaryFlags,
-    /// Where ssh logs in, as root or as a user with sudo; HOST may end in :PORT
+    /// SSH destination, as root or as a user with sudo; HOST may end in :PORT
     #[arg(required = true, value_name = "USER@HOST")]
     pub(crate) destinations: Vec<Destination>,
 }
@@ -99,17 +102,17 @@ pub(crate) struct AddArgs {
 pub(crate) struct UpgradeArgs {
     #[command(flatten)]
     pub(crate) binaries: BinaryFlags,
-    /// How long each new daemon must keep running before the next node's turn
+    /// How long each upgraded daemon must keep running before the next node is upgraded
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     pub(crate) monitor: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct RebootArgs {
-    /// Only say which services would be away
-    #[arg(long)]
+    /// Only show which services would be unavailable
+    #[arg(long, visible_alias = "dry-run")]
     pub(crate) plan: bool,
-    /// Reboot even if the managers or a replica group lose their quorum meanwhile
+    /// Reboot even if the managers or a replica group lose their quorum during the reboot
     #[arg(short, long)]
     pub(crate) force: bool,
     /// Names or IDs
@@ -119,15 +122,15 @@ pub(crate) struct RebootArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ReplaceArgs {
-    /// Only say what data the node holds, and what would become of it
-    #[arg(long)]
+    /// Only show what data the node stores, and what would happen to it
+    #[arg(long, visible_alias = "dry-run")]
     pub(crate) plan: bool,
-    /// Confirm that the old machine is switched off or reinstalled, so that its volumes may go on
-    /// from copies and backups
+    /// Confirm that the old machine is powered off or reinstalled, so that its volumes can be
+    /// recovered from standby copies and backups
     #[arg(long)]
     pub(crate) node_is_off: bool,
-    /// Replace the node even if some of its data does not come along, or if it is the only way in
-    /// for visitors
+    /// Replace the node even if some of its data can't be transferred, or if it is the only ingress
+    /// node that clients can reach
     #[arg(short, long)]
     pub(crate) force: bool,
     /// Role of the new node (default: that of the old one)
@@ -139,7 +142,7 @@ pub(crate) struct ReplaceArgs {
     pub(crate) binaries: BinaryFlags,
     /// Name or ID of the old node
     pub(crate) node: String,
-    /// Where ssh logs in to the new machine, as root or as a user with sudo; HOST may end in :PORT
+    /// SSH destination of the new machine, as root or as a user with sudo; HOST may end in :PORT
     #[arg(required_unless_present = "plan", value_name = "USER@HOST")]
     pub(crate) destination: Option<Destination>,
 }
@@ -149,8 +152,8 @@ pub(crate) struct RemoveArgs {
     /// Also delete all images, containers and volumes on the machines
     #[arg(long)]
     pub(crate) purge: bool,
-    /// Remove a node even if it holds volumes of services, is the only way in for visitors, or is
-    /// the last one
+    /// Remove a node even if it stores volumes of services, is the only ingress node that clients
+    /// can reach, or is the last node
     #[arg(short, long)]
     pub(crate) force: bool,
     /// Names or IDs

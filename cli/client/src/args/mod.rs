@@ -1,7 +1,8 @@
-//! The command line: what can be typed. Meaning is given to it in `spec` and `commands`.
+//! Defines the commands and flags for clap. The modules `spec` and `commands` interpret them.
 //!
 //! Only the flags of the chosen command are built (`defer`). A doc comment on a struct of flags
-//! would then replace the description of its command, so these structs have plain comments.
+//! would then replace the description of its command, so these structs have plain comments. The
+//! tests in `conventions` enforce this.
 #![expect(
     rustdoc::broken_intra_doc_links,
     reason = "doc comments are the help that users see, and brackets mean that a word may be left out"
@@ -14,11 +15,14 @@ pub(crate) mod build;
 pub(crate) mod certificate;
 pub(crate) mod cluster;
 pub(crate) mod container;
+#[cfg(test)]
+mod conventions;
 pub(crate) mod daemon;
 pub(crate) mod dns;
 pub(crate) mod env;
 mod expected;
 pub(crate) mod groups;
+mod heading;
 mod here;
 pub(crate) mod image;
 pub(crate) mod ingress;
@@ -65,21 +69,21 @@ pub(crate) struct Cli {
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum Command {
-    /// Build and deploy the Compose file of this folder, as a stack
+    /// Build and deploy the Compose file in the current directory as a stack
     Deploy {
-        /// Name of the stack (default: that of the target, $COMPOSE_PROJECT_NAME, the file's name
-        /// key, or the name of its folder)
+        /// Name of the stack (default: from the target, $COMPOSE_PROJECT_NAME, the file's name key,
+        /// or the name of its directory)
         #[arg(short, long, value_name = "STACK", default_value = stack::HERE, hide_default_value = true)]
         project_name: String,
-        /// One of the file's x-targets, such as staging
+        /// Deploy to one of the file's x-targets, such as staging
         #[arg(long, value_name = "NAME")]
         target: Option<String>,
         #[command(flatten)]
         args: stack::DeployArgs,
     },
-    /// Take a stack back to an earlier version
+    /// Roll a stack back to an earlier version
     Rollback(stack::RollbackArgs),
-    /// Manage the variables that the cluster keeps for a stack
+    /// Manage the variables that the cluster stores for a stack
     Env(env::EnvArgs),
     /// Manage services
     #[command(visible_alias = "svc", subcommand)]
@@ -90,12 +94,12 @@ pub(crate) enum Command {
     /// Manage the certificates of routes
     #[command(subcommand)]
     Cert(certificate::CertCommand),
-    /// Show the routes: host names that lead to services
+    /// Show the routes, which map host names to services
     #[command(subcommand)]
     Route(route::RouteCommand),
-    /// Show the failed and very slow requests of the last week, and their reasons
+    /// Show the last week's failed and very slow requests, with their causes
     Requests(requests::RequestsArgs),
-    /// Manage how visitors find the ingress nodes that serve
+    /// Manage the ingress: how clients reach healthy ingress nodes
     #[command(subcommand)]
     Ingress(ingress::IngressCommand),
     /// Manage secrets
@@ -107,12 +111,12 @@ pub(crate) enum Command {
     /// Send alerts when something goes wrong, and silence them
     #[command(subcommand)]
     Alert(alert::AlertCommand),
-    /// Show who has done what, and send that record elsewhere
+    /// Show the audit log, and forward it to other systems
     Audit(audit::AuditArgs),
-    /// Manage the port on which people and CI jobs log in
+    /// Manage the access port, at which users and CI jobs log in
     #[command(subcommand)]
     Access(access::AccessCommand),
-    /// Invite people, give them roles, and log in
+    /// Invite users, grant them roles, and log in
     #[command(subcommand)]
     User(user::UserCommand),
     /// Manage the tokens with which CI jobs and scripts log in
@@ -129,7 +133,7 @@ pub(crate) enum Command {
     #[command(flatten)]
     Membership(groups::SwarmCommand),
     /// Manage the cluster: membership, settings, keys and backups
-    #[command(subcommand)]
+    #[command(visible_alias = "cluster", subcommand)]
     Swarm(groups::SwarmGroup),
     /// Manage containers
     #[command(subcommand)]
@@ -137,7 +141,7 @@ pub(crate) enum Command {
     /// Manage images
     #[command(subcommand)]
     Image(groups::ImageCommand),
-    /// List and delete what a registry holds
+    /// List and delete the images in a registry
     #[command(subcommand)]
     Registry(image::RegistryCommand),
     /// Manage the engine of this machine
@@ -184,15 +188,15 @@ pub(crate) enum Command {
     Search(image::SearchArgs),
     /// Show and follow events: on a manager, those of the whole cluster
     Events(system::EventsArgs),
-    /// Show the use of processors, memory, network and disks in the last day
+    /// Show CPU, memory, network and disk usage for up to the last day
     Usage(usage::UsageArgs),
     /// Show the client and daemon versions
     Version(FormatArgs),
     /// Display system-wide information
     Info(FormatArgs),
-    /// Show what is wrong; exit with 1 for a warning, 2 if it is critical, and 3 if unknown
+    /// Show current problems; exit with 1 for a warning, 2 if critical, and 3 if unknown
     Status {
-        /// Show all conditions, not only the ten gravest
+        /// Show all conditions, not only the ten most severe
         #[arg(short, long)]
         all: bool,
         #[command(flatten)]
@@ -211,7 +215,7 @@ pub(crate) enum Command {
     },
     /// Install Shoal on this machine, and start its daemon
     Install(machine::InstallArgs),
-    /// Stop all containers, and remove Shoal from this machine; its data stays
+    /// Stop all containers and remove Shoal from this machine, but keep its data
     Uninstall(machine::UninstallArgs),
     /// Run the daemon
     Daemon(daemon::DaemonArgs),
@@ -227,12 +231,12 @@ pub(crate) enum Command {
     /// Serve the routes of an ingress node, without privileges
     #[command(hide = true)]
     Proxy {
-        /// The descriptor that listens for HTTP
+        /// File descriptor of the HTTP listener
         http: i32,
-        /// The descriptor that listens for HTTPS
+        /// File descriptor of the HTTPS listener
         https: i32,
     },
-    /// Keep the proxy of an ingress node running
+    /// Supervise the proxy of an ingress node
     #[command(hide = true)]
     ProxyKeeper {
         /// Directory of the control socket
@@ -242,7 +246,7 @@ pub(crate) enum Command {
         #[arg(long)]
         access_log: std::path::PathBuf,
     },
-    /// Carry on the open streams of a daemon that has stopped
+    /// Keep serving the open streams of a daemon that has stopped
     #[command(hide = true)]
     Streams {
         /// The API socket of the next daemon

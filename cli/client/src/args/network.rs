@@ -1,6 +1,7 @@
 //! `shoal network …` and `shoal net …`
 
-use crate::args::output::{FormatArgs, ListArgs, PruneArgs};
+use super::heading;
+use crate::args::output::{FormatArgs, ListArgs, SafePruneArgs};
 use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
@@ -47,21 +48,22 @@ pub(crate) enum NetworkCommand {
         container: String,
     },
     /// Remove all unused networks
-    Prune(PruneArgs),
+    Prune(SafePruneArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ConnectArgs {
     /// Add a network-scoped alias for the container
     #[arg(long = "alias", value_delimiter = ',', value_name = "NAME")]
+    #[arg(help_heading = heading::NETWORK)]
     pub(crate) aliases: Vec<String>,
     #[command(flatten)]
     pub(crate) endpoint: EndpointFlags,
     /// Set a driver option of the interface: KEY=VALUE
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long, value_delimiter = ',', help_heading = heading::NETWORK)]
     pub(crate) driver_opt: Vec<String>,
-    /// The network with the highest priority has the default route
-    #[arg(long, allow_hyphen_values = true)]
+    /// Gateway priority; the network with the highest priority provides the default route
+    #[arg(long, allow_hyphen_values = true, help_heading = heading::NETWORK)]
     pub(crate) gw_priority: Option<i64>,
     /// Name or ID
     #[arg(value_name = "NETWORK")]
@@ -149,15 +151,15 @@ pub(crate) enum NetCommand {
 #[derive(Debug, Default, Args)]
 pub(crate) struct EndpointFlags {
     /// IPv4 address (default: any free one)
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", help_heading = heading::NETWORK)]
     pub(crate) ip: Option<String>,
     /// IPv6 address
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", help_heading = heading::NETWORK)]
     pub(crate) ip6: Option<String>,
     /// Add a link-local address
-    #[arg(long, value_delimiter = ',', value_name = "ADDRESS")]
+    #[arg(long, value_delimiter = ',', value_name = "ADDRESS", help_heading = heading::NETWORK)]
     pub(crate) link_local_ip: Vec<String>,
     /// Link to another container: NAME[:ALIAS]
-    #[arg(long)]
+    #[arg(long, help_heading = heading::NETWORK)]
     pub(crate) link: Vec<String>,
 }

@@ -5,13 +5,13 @@ use shoal_wire::v1::one_off::VolumeAccess;
 
 #[derive(Debug, Args)]
 pub(crate) struct OneOffArgs {
-    /// Pass standard input on (default; --interactive=false to keep it)
+    /// Forward standard input to the task (default; turn off with --interactive=false)
     #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     pub(crate) interactive: Option<bool>,
     /// Allocate a pseudo-terminal (default if input and output are a terminal)
     #[arg(short, long)]
     pub(crate) tty: bool,
-    /// Allocate no pseudo-terminal
+    /// Do not allocate a pseudo-terminal
     #[arg(short = 'T', long, conflicts_with = "tty")]
     pub(crate) no_tty: bool,
     /// Set an environment variable
@@ -26,15 +26,15 @@ pub(crate) struct OneOffArgs {
     /// Working directory
     #[arg(short, long)]
     pub(crate) workdir: Option<String>,
-    /// Replace the entrypoint that the command is given to ("" for none)
+    /// Override the entrypoint ("" for none)
     #[arg(long)]
     pub(crate) entrypoint: Option<String>,
-    /// Use of the service's volumes and writable binds: exclusive (default: refused while another
-    /// task writes them), shared, read-only or none
+    /// Access to the service's volumes and writable bind mounts: exclusive (default; refused while
+    /// another task writes to them), shared, read-only or none
     #[arg(long, value_name = "ACCESS")]
     pub(crate) volumes: Option<VolumeAccess>,
-    /// Remove the task when it ends. That always happens, but users of Compose are used to saying
-    /// it
+    /// Has no effect, because the task is always removed when it exits. Accepted for compatibility
+    /// with Compose
     #[arg(long = "rm", hide = true)]
     _remove: bool,
     /// SERVICE, SERVICE.SLOT for the volumes of that replica, or SERVICE.NODE

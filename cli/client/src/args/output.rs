@@ -36,3 +36,19 @@ pub(crate) struct PruneArgs {
     #[arg(long = "filter")]
     pub(crate) filters: Vec<String>,
 }
+
+// The flags of a `prune` that deletes no user data, and therefore also accepts `--yes`.
+#[derive(Debug, Args)]
+#[command(mut_args(accept_yes))]
+pub(crate) struct SafePruneArgs {
+    #[command(flatten)]
+    pub(crate) prune: PruneArgs,
+}
+
+fn accept_yes(arg: clap::Arg) -> clap::Arg {
+    if arg.get_id().as_str() == "force" {
+        arg.visible_alias("yes").visible_short_alias('y')
+    } else {
+        arg
+    }
+}

@@ -27,7 +27,7 @@ pub enum PlaygroundCommand {
         /// Leave the cluster running afterwards; `shoal playground down` removes it
         #[arg(long)]
         keep: bool,
-        /// End by showing the cluster in the dashboard, until you press Ctrl-C
+        /// Finally show the cluster in the dashboard, until you press Ctrl-C
         #[arg(long)]
         ui: bool,
     },
@@ -41,11 +41,10 @@ pub enum PlaygroundCommand {
         /// Number of workers
         #[arg(long, default_value_t = 2)]
         workers: u8,
-        /// Only start the hosts and their daemons, to form the cluster by hand
+        /// Only start the hosts and their daemons, so that you can form the cluster manually
         #[arg(long)]
         no_cluster: bool,
-        /// Give each host a disk of its own, so that `kill` drops what it has not synced, as a
-        /// power cut does
+        /// Give each host its own disk, so that `kill` loses unsynced writes as a power cut does
         #[arg(long)]
         disks: bool,
         /// Memory of each host, for its daemon and its containers together (e.g. 700m)
@@ -68,8 +67,8 @@ pub enum PlaygroundCommand {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<OsString>,
     },
-    /// Kill a host and everything running on it with SIGKILL; after `up --disks` it loses what it
-    /// has not synced
+    /// Kill a host and everything running on it with SIGKILL; after `up --disks`, its unsynced
+    /// writes are lost
     Kill {
         #[command(flatten)]
         place: PlaygroundDir,
@@ -124,10 +123,10 @@ pub enum PlaygroundCommand {
     Fetch {
         #[arg(long, default_value_t = 1)]
         times: u32,
-        /// Speak HTTPS, and ask for this host name
+        /// Use HTTPS, with this host name
         #[arg(long, requires = "root")]
         https: Option<String>,
-        /// The authority that must have signed the certificate, in PEM
+        /// The root certificate of the CA to trust, in PEM
         #[arg(long, requires = "https", allow_hyphen_values = true)]
         root: Option<String>,
         /// HOST:PORT

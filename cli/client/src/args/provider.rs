@@ -8,7 +8,7 @@ use std::path::PathBuf;
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum ProviderCommand {
-    /// Trust a provider of OpenID Connect; nobody can log in through it before `user add`
+    /// Add an OpenID Connect provider; nobody can log in through it until you run `user add`
     Add(AddArgs),
     /// List the providers
     #[command(visible_alias = "list")]
@@ -18,7 +18,7 @@ pub(crate) enum ProviderCommand {
     Rm {
         #[arg(required = true, value_name = "PROVIDER")]
         names: Vec<String>,
-        /// Also remove their users, and end all that those have open
+        /// Also remove the providers' users, and close their open connections
         #[arg(short, long)]
         force: bool,
     },
@@ -30,23 +30,24 @@ pub(crate) struct AddArgs {
     /// people, or for CI jobs: github, gitlab or ci (any other system)
     #[arg(long = "type", value_name = "TYPE", default_value = "people")]
     pub(crate) kind: ProviderType,
-    /// The URL that its tokens name as their issuer (default for github and gitlab: that of
-    /// github.com or gitlab.com)
+    /// The issuer URL in the provider's tokens (default for github and gitlab: that of github.com
+    /// or gitlab.com)
     #[arg(long, value_name = "URL")]
     pub(crate) issuer: Option<String>,
-    /// The id under which the cluster is registered at a provider for people
+    /// The cluster's client ID at the provider; for the type people
     #[arg(long, value_name = "ID")]
     pub(crate) client_id: Option<String>,
-    /// A file with the secret of that client; `-` reads it from standard input
+    /// A file with the client secret; `-` reads it from standard input
     #[arg(long, value_name = "FILE")]
     pub(crate) client_secret_file: Option<PathBuf>,
-    /// A scope that logins ask for besides openid, such as groups (default: email)
+    /// A scope to request in addition to openid, such as groups (default: email)
     #[arg(long = "scope", value_name = "SCOPE")]
     pub(crate) scopes: Vec<String>,
-    /// A PEM file with the authority of its certificate, if the managers do not trust that already
+    /// A PEM file with the CA of the provider's certificate, if the managers do not already trust
+    /// it
     #[arg(long, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// Give an existing provider these settings, such as a new secret, and keep its users
+    /// Replace the settings of an existing provider, such as its client secret, and keep its users
     #[arg(long)]
     pub(crate) replace: bool,
 }

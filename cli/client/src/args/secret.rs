@@ -8,15 +8,15 @@ use std::path::PathBuf;
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum SecretCommand {
-    /// Create one from a file or standard input
+    /// Create a secret or config from a file or standard input
     Create {
         /// Set a label: KEY=VALUE
         #[arg(short, long = "label")]
         labels: Vec<String>,
-        /// Refused: there are no plugins that keep secrets
+        /// Not supported, because Shoal has no secret plugins
         #[arg(short, long)]
         driver: Option<String>,
-        /// Fill in placeholders for each task
+        /// Treat the data as a template, and render it for each task
         #[arg(long, value_parser = ["golang"])]
         template_driver: Option<String>,
         /// How tasks get a new version: restart (default), signal=NAME or none
@@ -26,12 +26,12 @@ pub(crate) enum SecretCommand {
         /// The file with the data, or - for standard input
         file: PathBuf,
     },
-    /// Store a new version and pass it on to the services that use it
+    /// Store a new version, and roll it out to the services that use it
     Update(UpdateArgs),
-    /// List them
+    /// List secrets or configs
     #[command(visible_alias = "list")]
     Ls(ListArgs),
-    /// Show them in detail
+    /// Display detailed information on secrets or configs
     Inspect {
         #[command(flatten)]
         format: FormatArgs,
@@ -41,7 +41,7 @@ pub(crate) enum SecretCommand {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Remove those that no service uses
+    /// Remove secrets or configs that no service uses
     #[command(visible_alias = "remove")]
     Rm {
         /// Remove it even if the rollback of an unfinished update or deployment needs it

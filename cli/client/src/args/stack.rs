@@ -1,5 +1,6 @@
 //! `shoal stack …`
 
+use super::heading;
 pub(crate) use super::here::HERE;
 use super::output::ListArgs;
 use clap::{Args, Subcommand, ValueEnum};
@@ -13,7 +14,7 @@ pub(crate) enum StackCommand {
     Deploy {
         #[command(flatten)]
         args: DeployArgs,
-        /// Name of the stack; . is that of this folder
+        /// Name of the stack; . means the current directory's stack
         #[arg(default_value = HERE)]
         stack: String,
     },
@@ -31,7 +32,7 @@ pub(crate) enum StackCommand {
         /// Do not map IDs to names
         #[arg(long)]
         no_resolve: bool,
-        /// Name of the stack; . is that of this folder
+        /// Name of the stack; . means the current directory's stack
         #[arg(default_value = HERE)]
         stack: String,
     },
@@ -39,19 +40,20 @@ pub(crate) enum StackCommand {
     Services {
         #[command(flatten)]
         list: ListArgs,
-        /// Name of the stack; . is that of this folder
+        /// Name of the stack; . means the current directory's stack
         #[arg(default_value = HERE)]
         stack: String,
     },
-    /// Remove the services, secrets, configs and networks of stacks; volumes stay
+    /// Remove the services, secrets, configs and networks of stacks; volumes are kept
     ///
     /// Services stop in the reverse order of `depends_on`.
     #[command(visible_aliases = ["remove", "down"])]
     Rm {
-        /// Do not wait for the tasks to end
+        /// Do not wait for the tasks to stop
         #[arg(short, long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
         detach: Option<bool>,
-        /// Then start what `deploy --from-docker` has stopped, with the data that Docker had
+        /// Then restart the Docker containers that `deploy --from-docker` stopped, with the data
+        /// that they had in Docker
         #[arg(long, conflicts_with = "detach")]
         back_to_docker: bool,
         #[arg(required = true, value_name = "STACK")]
@@ -64,11 +66,11 @@ pub(crate) enum StackCommand {
         /// Only lines that match this regular expression, searched on the nodes; (?i) ignores case
         #[arg(long, value_name = "PATTERN", allow_hyphen_values = true)]
         grep: Option<String>,
-        /// Name of the stack; . is that of this folder
+        /// Name of the stack; . means the current directory's stack
         #[arg(default_value = HERE)]
         stack: String,
     },
-    /// List the kept versions of a stack
+    /// List the stored versions of a stack
     History {
         /// Format output using a Go template, `table TEMPLATE` or `json`
         #[arg(long)]
@@ -76,13 +78,13 @@ pub(crate) enum StackCommand {
         /// Print the resolved file of this version instead
         #[arg(long, value_name = "VERSION", conflicts_with = "format")]
         show: Option<u64>,
-        /// Name of the stack; . is that of this folder
+        /// Name of the stack; . means the current directory's stack
         #[arg(default_value = HERE)]
         stack: String,
     },
-    /// Print the end of the log of a version's builds
+    /// Print the end of the build log of a stack's version
     BuildLog {
-        /// Name of the stack; . is that of this folder
+        /// Name of the stack; . means the current directory's stack
         #[arg(default_value = HERE)]
         stack: String,
         /// The version (default: the current one)
@@ -90,10 +92,10 @@ pub(crate) enum StackCommand {
     },
     /// Compare two versions of a stack
     Diff {
-        /// Show the values of the stack's variables in place of their names
+        /// Show the values of the stack's variables instead of their names
         #[arg(long)]
         show_values: bool,
-        /// Name of the stack; . is that of this folder
+        /// Name of the stack; . means the current directory's stack
         #[arg(default_value = HERE)]
         stack: String,
         /// The older version (default: the one before TO)
@@ -103,33 +105,34 @@ pub(crate) enum StackCommand {
     },
     /// Deploy an earlier version of a stack again
     Rollback(RollbackArgs),
-    /// Roll the version of a stack's canary out to all services
+    /// Roll out a stack's canary version to all services
     Promote(DecisionArgs),
-    /// Stop a stack's canary or unfinished deployment, and take its services back
+    /// Abort a stack's canary or unfinished deployment, and roll its services back
     Abort(DecisionArgs),
-    /// Watch the deployment of a stack until it has ended
+    /// Watch the deployment of a stack until it finishes
     Wait {
         /// Suppress progress output
         #[arg(short, long)]
         quiet: bool,
-        /// Name of the stack; . is that of this folder
+        /// Name of the stack; . means the current directory's stack
         #[arg(default_value = HERE)]
         stack: String,
     },
-    /// Check Compose files, and print them as one
+    /// Validate Compose files, and print the merged result
     Config(ConfigArgs),
-    /// Let the deployers of a stack use a path of the nodes, or something that is not the stack's
+    /// Grant an exception: let a stack's deployers use a host path, or an object that is not part
+    /// of the stack
     Allow {
         #[command(flatten)]
         flags: AllowedFlags,
-        /// A secret that the stack may name for those backups, and can't read
+        /// A secret that the stack may use for backups to that repository, but can't read
         #[arg(long, value_name = "NAME", requires = "backup")]
         backup_secret: Option<String>,
-        /// Name of the stack, or the beginning of names followed by *
+        /// Name of the stack, or a prefix followed by *
         #[arg(value_name = "STACK")]
         stacks: String,
     },
-    /// Take back what a stack was allowed; running services stay as they are
+    /// Revoke exceptions of a stack; running services are not changed
     Disallow {
         #[command(flatten)]
         flags: AllowedFlags,
@@ -137,12 +140,12 @@ pub(crate) enum StackCommand {
         #[arg(value_name = "STACK")]
         stacks: String,
     },
-    /// List what stacks are allowed
+    /// List the exceptions that stacks have been granted
     Allowances {
         /// Format output using a Go template, `table TEMPLATE` or `json`
         #[arg(long)]
         format: Option<String>,
-        /// Only what holds for the stack with this name
+        /// Only the exceptions that apply to this stack
         stack: Option<String>,
     },
 }
@@ -150,25 +153,25 @@ pub(crate) enum StackCommand {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub(crate) struct AllowedFlags {
-    /// Exactly this path of the nodes, as the source of a bind
+    /// Exactly this host path, as the source of a bind mount
     #[arg(long, value_name = "PATH[:ro]")]
     pub(crate) bind: Vec<String>,
-    /// A network of another stack, or of none
+    /// A network that belongs to another stack, or to no stack
     #[arg(long, value_name = "NAME")]
     pub(crate) network: Vec<String>,
-    /// A secret of another stack, or of none
+    /// A secret that belongs to another stack, or to no stack
     #[arg(long, value_name = "NAME")]
     pub(crate) secret: Vec<String>,
-    /// A config of another stack, or of none
+    /// A config that belongs to another stack, or to no stack
     #[arg(long, value_name = "NAME")]
     pub(crate) config: Vec<String>,
     /// A volume that is not named after the stack, or that has a driver or options
     #[arg(long, value_name = "NAME")]
     pub(crate) volume: Vec<String>,
-    /// A service that the stack's routes may ask about their requests
+    /// A service that the stack's routes may use for forward authentication
     #[arg(long, value_name = "SERVICE")]
     pub(crate) forward_auth: Vec<String>,
-    /// The images of a repository, or of all whose names begin with a text followed by *
+    /// The images of a repository, or of all repositories that match a prefix followed by *
     #[arg(long, value_name = "NAME")]
     pub(crate) image: Vec<String>,
     /// A repository for the backups of the stack's volumes
@@ -181,29 +184,29 @@ pub(crate) struct RollbackArgs {
     /// The version to return to (default: the last earlier one that completed)
     #[arg(long, value_name = "VERSION")]
     pub(crate) to: Option<u64>,
-    /// Give secrets and variables the values of that version back (default: they keep today's)
+    /// Also restore that version's secrets and variables (default: keep their current values)
     #[arg(long)]
     pub(crate) restore_secrets: bool,
-    /// Also take this service back although it has data (default: ask, unless it is a web
+    /// Also roll back this service even though it has data (default: prompt, unless it is a web
     /// application that the project builds)
     #[arg(long, value_name = "SERVICE", value_delimiter = ',')]
     pub(crate) include: Vec<String>,
     #[command(flatten)]
     pub(crate) wait: WaitFlags,
-    /// Name of the stack; . is that of this folder
+    /// Name of the stack; . means the current directory's stack
     #[arg(default_value = HERE)]
     pub(crate) stack: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct DecisionArgs {
-    /// Exit without waiting for the services; the cluster goes on
+    /// Exit without waiting for the services; the cluster finishes the operation
     #[arg(short, long)]
     pub(crate) detach: bool,
     /// Suppress progress output
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Name of the stack; . is that of this folder
+    /// Name of the stack; . means the current directory's stack
     #[arg(default_value = HERE)]
     pub(crate) stack: String,
 }
@@ -220,15 +223,16 @@ pub(crate) struct FileFlags {
         value_delimiter = ',',
         value_name = "FILE"
     )]
+    #[arg(help_heading = heading::FILES)]
     pub(crate) compose_file: Vec<PathBuf>,
     /// Read variables from this file instead of the .env beside the first Compose file
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = heading::FILES)]
     pub(crate) env_file: Vec<PathBuf>,
     /// Set for a target with an `env_file`: the files that services get in place of `.env`.
     #[arg(skip)]
     pub(crate) target_env_files: Vec<PathBuf>,
     /// Enable a profile, or all profiles with * (default: $COMPOSE_PROFILES)
-    #[arg(long)]
+    #[arg(long, help_heading = heading::FILES)]
     pub(crate) profile: Vec<String>,
 }
 
@@ -248,43 +252,44 @@ pub(crate) struct ConfigArgs {
 pub(crate) struct DeployArgs {
     #[command(flatten)]
     pub(crate) files: FileFlags,
-    /// Whose values count if .env, an env_file or a secret's file differs from what the cluster
-    /// has (default: ask)
-    #[arg(long, value_enum, value_name = "WHOSE")]
+    /// Which values to use if .env, an env_file or a secret's file differs from what the cluster
+    /// has stored (default: prompt)
+    #[arg(long, value_enum, value_name = "WHOSE", help_heading = heading::FILES)]
     pub(crate) variables: Option<VariableChoice>,
     /// When to look up the digest of an image
-    #[arg(long, value_enum, default_value_t = Resolve::Always)]
+    #[arg(long, value_enum, default_value_t = Resolve::Always, help_heading = heading::IMAGES)]
     pub(crate) resolve_image: Resolve,
     /// Send registry credentials to the nodes
-    #[arg(long)]
+    #[arg(long, help_heading = heading::IMAGES)]
     pub(crate) with_registry_auth: bool,
-    /// Send the bound files at or below this path, although it is outside of the project
-    #[arg(long, value_name = "PATH")]
+    /// Upload bind-mounted files at or below this path, even though it is outside the project
+    #[arg(long, value_name = "PATH", help_heading = heading::FILES)]
     pub(crate) allow_read: Vec<PathBuf>,
     /// Build images even if they exist, or their sources have not changed
-    #[arg(long)]
+    #[arg(long, help_heading = heading::IMAGES)]
     pub(crate) build: bool,
-    /// Build no image
-    #[arg(long, conflicts_with = "build")]
+    /// Do not build images
+    #[arg(long, conflicts_with = "build", help_heading = heading::IMAGES)]
     pub(crate) no_build: bool,
-    /// Try the new version on this share of the routes' requests (e.g. 10%), and wait for `stack
-    /// promote` or `stack abort`
+    /// Deploy the new version as a canary that gets this percentage of the routes' requests (e.g.
+    /// 10%), until `stack promote` or `stack abort`
     #[arg(long, value_name = "PERCENT", value_parser = super::service::percent, conflicts_with = "plan")]
+    #[arg(help_heading = heading::RELEASE)]
     pub(crate) canary: Option<u8>,
-    /// Promote the canary after this long, such as 10m, if it has had enough requests and is no
-    /// worse
-    #[arg(long, value_name = "DURATION", requires = "canary")]
+    /// Promote the canary after this long, such as 10m, if it has had enough requests and fails no
+    /// more often than the stable version
+    #[arg(long, value_name = "DURATION", requires = "canary", help_heading = heading::RELEASE)]
     pub(crate) promote_after: Option<String>,
-    /// Make a new stack a preview, which is removed with its volumes this long after its last
+    /// Create the stack as a preview, which is removed with its volumes this long after its last
     /// deployment, such as 3d
-    #[arg(long, value_name = "DURATION")]
+    #[arg(long, value_name = "DURATION", help_heading = heading::RELEASE)]
     pub(crate) expires: Option<String>,
-    /// Take the project over from Compose or Swarm on the nodes: stop its containers, and deploy
-    /// it with their images, secrets and a copy of their data
-    #[arg(long, conflicts_with_all = ["canary", "expires", "detach"])]
+    /// Migrate the project from Docker Compose or Swarm on the nodes: stop its containers, and
+    /// deploy it with their images, secrets and a copy of their data
+    #[arg(long, conflicts_with_all = ["canary", "expires", "detach"], help_heading = heading::DATA)]
     pub(crate) from_docker: bool,
-    /// Give new volumes the backups that their repositories have under their names: the newest, or
-    /// these snapshots
+    /// Restore new volumes from the backups stored under their names in their repositories: the
+    /// newest backups, or these snapshots
     #[arg(
         long,
         value_name = "SNAPSHOT",
@@ -293,13 +298,14 @@ pub(crate) struct DeployArgs {
         value_delimiter = ',',
         conflicts_with_all = ["from_docker", "expires"]
     )]
+    #[arg(help_heading = heading::DATA)]
     pub(crate) restore: Option<Vec<String>>,
     /// Print the log of each build while it runs, and not only if it fails
-    #[arg(long, conflicts_with = "quiet")]
+    #[arg(long, conflicts_with = "quiet", help_heading = heading::IMAGES)]
     pub(crate) verbose: bool,
-    /// What the history, events and alerts say about this release (default: the subject of the
+    /// Description of this release for the history, events and alerts (default: the subject of the
     /// commit)
-    #[arg(short, long, value_name = "TEXT")]
+    #[arg(short, long, value_name = "TEXT", help_heading = heading::RELEASE)]
     pub(crate) message: Option<String>,
     #[command(flatten)]
     pub(crate) wait: WaitFlags,
@@ -311,14 +317,15 @@ pub(crate) struct WaitFlags {
     /// Remove the services, routes, secrets and configs that the stack no longer has
     #[arg(long)]
     pub(crate) prune: bool,
-    /// Go on although a service would start without data that exists: in Shoal, in Docker or in
+    /// Continue even if a service would start without data that exists in Shoal, in Docker or in
     /// backups
-    #[arg(long)]
+    #[arg(long, help_heading = heading::DATA)]
     pub(crate) ignore_existing_data: bool,
     /// Show what would change, and whether it fits; change nothing
-    #[arg(long)]
+    #[arg(long, visible_alias = "dry-run")]
     pub(crate) plan: bool,
-    /// Show the values of the stack's variables in place of their names, and old values in a plan
+    /// Show the values of the stack's variables instead of their names, and the old values in a
+    /// plan
     #[arg(long)]
     pub(crate) show_values: bool,
     /// Exit without waiting for the services; the cluster finishes the deployment

@@ -12,10 +12,10 @@ pub(crate) struct GlobalFlags {
     /// Context to use (default: DOCKER_CONTEXT, or that of `context use`)
     #[arg(short, long, conflicts_with = "host")]
     pub(crate) context: Option<String>,
-    /// One of the x-targets in this folder's Compose file, such as staging
+    /// One of the x-targets in the current directory's Compose file, such as staging
     #[arg(long, value_name = "NAME")]
     pub(crate) target: Option<String>,
-    /// Folder of the client's settings (default: DOCKER_CONFIG, or ~/.docker)
+    /// Directory of the client's configuration (default: DOCKER_CONFIG, or ~/.docker)
     #[arg(long)]
     pub(crate) config: Option<PathBuf>,
     /// Print each request on standard error
@@ -30,7 +30,7 @@ pub(crate) struct GlobalFlags {
     /// Use TLS and check the daemon's certificate (default: DOCKER_TLS_VERIFY)
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) tlsverify: Option<bool>,
-    /// Authority to trust (default: ca.pem in DOCKER_CERT_PATH)
+    /// CA certificate to trust (default: ca.pem in DOCKER_CERT_PATH)
     #[arg(long)]
     pub(crate) tlscacert: Option<PathBuf>,
     /// Client certificate (default: cert.pem in DOCKER_CERT_PATH)
@@ -95,7 +95,7 @@ pub(crate) struct EventsArgs {
     /// Only events on or about this node
     #[arg(long)]
     pub(crate) node: Option<String>,
-    /// Only changes and trouble, without the routine of containers, tasks and scheduled runs
+    /// Only changes and problems, without routine events of containers, tasks and scheduled runs
     #[arg(long)]
     pub(crate) important: bool,
     /// Only this daemon's events, as Docker's client shows them
@@ -118,7 +118,7 @@ pub(crate) enum ContextCommand {
     Update(ContextFlags),
     /// Print the name of the current context
     Show,
-    /// Set the current context; that of `docker` stays as it is
+    /// Set the current context; the context of `docker` is not changed
     Use {
         /// Name of the context
         #[arg(value_name = "CONTEXT")]
@@ -185,7 +185,7 @@ pub(crate) struct ContextFlags {
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
-    /// Check only the machine that this command runs on, and ask no daemon
+    /// Check only the machine that this command runs on, without contacting a daemon
     #[arg(long)]
     pub(crate) machine: bool,
     /// Write a file for a bug report, without secrets (default: shoal-report-DATE-TIME.txt)

@@ -4,7 +4,8 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub(crate) struct UsageArgs {
-    /// Show this node (`self` for the current one) and what ran on it, or ask only this node
+    /// Show this node (`self` for the current one) and what ran on it; with other filters, query
+    /// only this node
     #[arg(long)]
     pub(crate) node: Option<String>,
     /// Show the services of this stack
@@ -37,10 +38,10 @@ pub(crate) struct TrafficArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SpanArgs {
-    /// The beginning: a span before now, or a time
+    /// Start time: relative (24h) or absolute (2026-01-02T13:20)
     #[arg(long, default_value = "1h")]
     pub(crate) since: String,
-    /// The end: a span before now, or a time (default: now)
+    /// End time: relative or absolute (default: now)
     #[arg(long)]
     pub(crate) until: Option<String>,
     /// Print all numbers instead of the table
@@ -63,7 +64,7 @@ pub(crate) struct DfArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct NodePruneArgs {
-    /// Also remove unused images that have a name
+    /// Also remove unused images that have tags
     #[arg(short, long)]
     pub(crate) all: bool,
     /// Also remove stopped containers that belong to no task
@@ -72,7 +73,10 @@ pub(crate) struct NodePruneArgs {
     /// Also remove this unused volume with its data
     #[arg(long = "volume", value_name = "NAME")]
     pub(crate) volumes: Vec<String>,
-    /// Do not prompt for confirmation
+    /// Do not prompt for confirmation; only for images and the build cache
+    #[arg(short, long, conflicts_with_all = ["containers", "volumes"])]
+    pub(crate) yes: bool,
+    /// Do not prompt for confirmation, even if --containers or --volume deletes data
     #[arg(short, long)]
     pub(crate) force: bool,
     /// Names or IDs (`self` for the current node)

@@ -7,22 +7,23 @@ use shoal_wire::v1::identity::Role;
 #[derive(Debug, Subcommand)]
 #[command(defer = true)]
 pub(crate) enum UserCommand {
-    /// Print a single-use link for a new user; without a role, for another computer of a user
+    /// Print a single-use invitation link for a new user or, without --role, for another computer
+    /// of an existing user
     Invite(InviteArgs),
-    /// Add a user for people or CI jobs that log in through a provider of OpenID Connect
+    /// Add a user for people or CI jobs that log in through an OpenID Connect provider
     Add(AddUserArgs),
     /// Log this computer in to a cluster, and make it the current context
     Login(LoginArgs),
-    /// End this computer's login, and remove its context
+    /// Log this computer out, and remove its context
     Logout,
-    /// Give a user or a token a role in stacks, with host names and ports
+    /// Grant a user or a token a role in stacks, with host names and ports
     Grant {
         /// A user or a token
         name: String,
         #[command(flatten)]
         grant: GrantArgs,
     },
-    /// Take a role, stacks, host names or ports from a user or a token
+    /// Revoke a role, stacks, host names or ports from a user or a token
     Revoke {
         /// A user or a token
         name: String,
@@ -37,12 +38,12 @@ pub(crate) enum UserCommand {
         #[command(flatten)]
         table: TableArgs,
     },
-    /// Remove users, and end all that they have open
+    /// Remove users, and close their open connections
     #[command(visible_alias = "remove")]
     Rm {
         #[arg(required = true, value_name = "USER")]
         names: Vec<String>,
-        /// Keep the user, and end only the login with this ID, such as that of a lost computer
+        /// Keep the user, and revoke only the login with this ID, such as that of a lost computer
         #[arg(long, value_name = "ID")]
         login: Option<String>,
     },
@@ -56,14 +57,14 @@ pub(crate) enum TokenCommand {
         name: String,
         #[command(flatten)]
         grant: GrantArgs,
-        /// When it stops working: at most 366d (default 90d)
+        /// Lifetime of the token: at most 366d (default 90d)
         #[arg(long, value_name = "DURATION")]
         expires: Option<String>,
     },
     /// List the tokens
     #[command(visible_alias = "list")]
     Ls(TableArgs),
-    /// Remove tokens, and end all that they have open
+    /// Remove tokens, and close their open connections
     #[command(visible_alias = "remove")]
     Rm {
         #[arg(required = true, value_name = "TOKEN")]
@@ -74,7 +75,8 @@ pub(crate) enum TokenCommand {
 // One grant.
 #[derive(Debug, Args)]
 pub(crate) struct GrantArgs {
-    /// viewer (state and logs), deployer (changes and enters its stacks) or admin (root)
+    /// viewer (reads state and logs), deployer (also changes its stacks and runs commands in them)
+    /// or admin (equivalent to root)
     #[arg(long)]
     pub(crate) role: Option<Role>,
     /// A stack's name, a prefix such as 'shop*', or '*' for all
@@ -93,7 +95,7 @@ pub(crate) struct InviteArgs {
     pub(crate) name: String,
     #[command(flatten)]
     pub(crate) grant: GrantArgs,
-    /// When the new user loses all access, such as 30d (default: never)
+    /// Time after which the new user loses all access, such as 30d (default: never)
     #[arg(long, value_name = "DURATION", requires = "role")]
     pub(crate) expires: Option<String>,
     /// How long the link works: at most 7d (default 1d)
@@ -125,7 +127,7 @@ pub(crate) struct ProviderLoginArgs {
     /// Log a CI job in, with the token in $SHOAL_ID_TOKEN or that of GitHub Actions
     #[arg(long)]
     pub(crate) ci: bool,
-    /// The user to log in as, if several fit
+    /// The user to log in as, if several match
     #[arg(long = "as", value_name = "USER")]
     pub(crate) user: Option<String>,
     /// Print the session's token for $SHOAL_TOKEN, and store no context
@@ -136,10 +138,10 @@ pub(crate) struct ProviderLoginArgs {
 #[derive(Debug, Args)]
 pub(crate) struct AddUserArgs {
     pub(crate) name: String,
-    /// The provider that vouches for it, from `access provider ls`
+    /// The provider that authenticates the user, from `access provider ls`
     #[arg(long)]
     pub(crate) provider: String,
-    /// The person's id at the provider; a refused login shows it
+    /// The user's ID at the provider; the error of a refused login shows it
     #[arg(long, required_unless_present = "claims")]
     pub(crate) subject: Option<String>,
     /// A claim that the token must have, such as groups=shop or repository_id=123
@@ -150,7 +152,7 @@ pub(crate) struct AddUserArgs {
     /// How long each login lasts (default: 12h for people, 30m for jobs)
     #[arg(long, value_name = "DURATION")]
     pub(crate) session: Option<String>,
-    /// When the user loses all access, such as 30d (default: never)
+    /// Time after which the user loses all access, such as 30d (default: never)
     #[arg(long, value_name = "DURATION")]
     pub(crate) expires: Option<String>,
 }

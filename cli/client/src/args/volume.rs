@@ -1,5 +1,6 @@
 //! Commands on volumes.
 
+use super::heading;
 use crate::args::output::{FormatArgs, ListArgs, PruneArgs};
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -29,8 +30,8 @@ pub(crate) enum VolumeCommand {
     Ls {
         #[command(flatten)]
         list: ListArgs,
-        /// List the volumes of the whole cluster, with their nodes, backups and copies, and the
-        /// data that is set aside
+        /// List the volumes of the whole cluster with their nodes, backups and standby copies,
+        /// including retained volumes
         #[arg(long)]
         cluster: bool,
     },
@@ -59,47 +60,47 @@ pub(crate) enum VolumeCommand {
         /// Do not fail if a volume does not exist
         #[arg(short, long)]
         force: bool,
-        /// Remove the cluster's record of volumes, by NAME, NAME@NODE or ID. Their backups end,
-        /// and their standby copies are dropped. The data in use stays on its node
+        /// Remove the cluster's record of volumes, by NAME, NAME@NODE or ID. Their backups stop,
+        /// and their standby copies are deleted. The current data stays on its node
         #[arg(long, conflicts_with = "force")]
         cluster: bool,
         /// Volume names
         #[arg(required = true, value_name = "VOLUME")]
         volumes: Vec<String>,
     },
-    /// Move a volume, and so its tasks, to another node
+    /// Move a volume to another node, together with its tasks
     Move {
         #[command(flatten)]
         target: VolumeArg,
         /// The new node (default: the leader chooses)
         node: Option<String>,
     },
-    /// Back a volume up now, and store how that is done from now on
+    /// Back up a volume now, and save the settings for future backups
     Backup(Box<BackupArgs>),
-    /// List the backups of a volume, or all in a repository
+    /// List the backups of a volume, or all backups in a repository
     Backups(BackupsArgs),
-    /// Bring a volume back from a backup, with the other volumes of its task; the present data is
-    /// set aside
+    /// Restore a volume from a backup, with the other volumes of its task; the current data is kept
+    /// as a retained volume
     Restore(RestoreArgs),
-    /// Get one file from a backup, without restoring the volume
+    /// Download one file from a backup, without restoring the volume
     Fetch(FetchArgs),
-    /// Rehearse a restore now: run the command of `backup --verify` on the newest backup
+    /// Run a restore test now: check the newest backup with the command of `backup --verify`
     Verify(VolumeArg),
-    /// Set a volume's snapshots, its standby copies on other nodes, its failover, and how its tasks
-    /// use it
+    /// Configure a volume's snapshots, standby copies, failover, and how its tasks use it
     Update(UpdateArgs),
-    /// Go on with a standby copy, after the volume's node is lost or was put back to a snapshot
+    /// Fail over to a standby copy, after the volume's primary node was lost or reverted to a
+    /// snapshot
     Failover(ReplaceArgs),
-    /// Make data on a node's disk the volume; its present data is set aside
+    /// Use data on a node's disk as the volume; the current data is kept as a retained volume
     Adopt(AdoptArgs),
-    /// Say that you have seen a volume's failover, so that `status` no longer shows it
+    /// Acknowledge a volume's failover, so that `status` no longer shows it
     Acknowledge {
         /// NAME, NAME@NODE or ID
         volume: String,
     },
-    /// Give the tasks an empty volume; its present data is set aside
+    /// Replace the volume with an empty one; the current data is kept as a retained volume
     Reset(ReplaceArgs),
-    /// Give up a move, a restore, a backup or another operation that is under way
+    /// Cancel a move, restore, backup or other operation that is in progress
     Cancel {
         /// NAME, NAME@NODE or ID
         volume: String,
@@ -108,7 +109,7 @@ pub(crate) enum VolumeCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct VolumeArg {
-    /// Do not wait for the end
+    /// Do not wait for the operation to finish
     #[arg(short, long)]
     pub(crate) detach: bool,
     /// NAME, NAME@NODE or ID
@@ -117,14 +118,14 @@ pub(crate) struct VolumeArg {
 
 #[derive(Debug, Args)]
 pub(crate) struct PlaceFlags {
-    /// The node that has the volume afterwards (default: the leader chooses)
+    /// The volume's new primary node (default: the leader chooses)
     #[arg(long)]
     pub(crate) node: Option<String>,
-    /// Confirm that the volume's present node, which does not answer, is switched off
+    /// Confirm that the volume's unreachable primary node is powered off
     #[arg(long)]
     pub(crate) node_is_off: bool,
-    /// Go on although the volumes of a task will not be of one instant, which may corrupt a
-    /// database, or a disk has newer data
+    /// Continue even if a disk has newer data, or if the task's volumes will not be from the same
+    /// point in time. A database that spans them may be corrupted
     #[arg(long)]
     pub(crate) force: bool,
 }
@@ -139,18 +140,19 @@ pub(crate) struct ReplaceArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct AdoptArgs {
-    /// A local volume, such as data that was set aside, or the absolute path of a folder, which is
+    /// A local volume, such as a retained volume, or the absolute path of a directory, which is
     /// copied (default: the local volume of the same name)
     #[arg(long, value_name = "VOLUME|PATH")]
     pub(crate) from: Option<String>,
-    /// The node that has the data (default: the one that has set it aside, or else the volume's)
+    /// The node that has the data (default: the node of the retained volume, or else the primary
+    /// node)
     #[arg(long)]
     pub(crate) node: Option<String>,
-    /// Confirm that the volume's present node, which does not answer, is switched off
+    /// Confirm that the volume's unreachable primary node is powered off
     #[arg(long)]
     pub(crate) node_is_off: bool,
-    /// Go on although the volumes of a task will not be of one instant, which may corrupt a
-    /// database
+    /// Continue even if the task's volumes will not be from the same point in time. A database that
+    /// spans them may be corrupted
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
@@ -161,18 +163,19 @@ pub(crate) struct AdoptArgs {
 pub(crate) struct BackupArgs {
     #[command(flatten)]
     pub(crate) settings: BackupFlags,
-    /// Make no more backups; those in the repository stay
+    /// Turn off backups; existing backups are kept
     #[arg(long, conflicts_with_all = ["BackupFlags", "detach"])]
     pub(crate) off: bool,
-    /// Check the repository now, instead of making a backup
-    #[arg(long, conflicts_with = "off")]
+    /// Check the repository now, instead of creating a backup
+    #[arg(long, conflicts_with = "off", help_heading = heading::CHECKS)]
     pub(crate) check: bool,
-    /// First take the repository as it is: give up missing backups, and let unknown ones be removed
-    /// like the others
+    /// First accept the repository's current contents: forget missing backups, and let unknown
+    /// backups expire like the others
     #[arg(long, conflicts_with = "off")]
     pub(crate) accept: bool,
-    /// Remove all backups that the --keep settings don't keep, whatever applied when they were made
-    #[arg(long, conflicts_with_all = ["off", "check"])]
+    /// Apply the --keep settings to all existing backups too, and delete those that they don't
+    /// keep, regardless of the settings when they were created
+    #[arg(long, conflicts_with_all = ["off", "check"], help_heading = heading::RETENTION)]
     pub(crate) apply_to_earlier: bool,
     #[command(flatten)]
     pub(crate) target: VolumeArg,
@@ -180,59 +183,59 @@ pub(crate) struct BackupArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupFlags {
-    /// A repository of restic: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, rest:URL, or a path on the
-    /// volume's node
+    /// A restic repository: s3:HOST/BUCKET, sftp:USER@HOST:/PATH, rest:URL, or a path on the
+    /// volume's primary node
     #[arg(long, value_name = "URL")]
     pub(crate) to: Option<String>,
     /// The secret with RESTIC_PASSWORD=… and the other credentials (default: backup)
     #[arg(long)]
     pub(crate) secret: Option<String>,
-    /// When to back up, in UTC: five fields of cron, @hourly or '@every 90m'; '' for never
+    /// Backup schedule in UTC: a five-field cron expression, @hourly or '@every 90m'; '' for never
     #[arg(long, value_name = "CRON")]
     pub(crate) schedule: Option<String>,
     /// Keep the last N backups. Without any --keep flag, all are kept
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_last: Option<String>,
-    /// Keep one backup of each of the last N hours
-    #[arg(long, value_name = "N")]
+    /// Keep one backup for each of the last N hours
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_hourly: Option<String>,
-    /// Keep one backup of each of the last N days
-    #[arg(long, value_name = "N")]
+    /// Keep one backup for each of the last N days
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_daily: Option<String>,
-    /// Keep one backup of each of the last N weeks
-    #[arg(long, value_name = "N")]
+    /// Keep one backup for each of the last N weeks
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_weekly: Option<String>,
-    /// Keep one backup of each of the last N months
-    #[arg(long, value_name = "N")]
+    /// Keep one backup for each of the last N months
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_monthly: Option<String>,
-    /// Keep one backup of each of the last N years
-    #[arg(long, value_name = "N")]
+    /// Keep one backup for each of the last N years
+    #[arg(long, value_name = "N", help_heading = heading::RETENTION)]
     pub(crate) keep_yearly: Option<String>,
-    /// Beside those, keep all backups that are younger than this (default 24h)
-    #[arg(long, value_name = "DURATION")]
+    /// Also keep all backups that are newer than this (default 24h)
+    #[arg(long, value_name = "DURATION", help_heading = heading::RETENTION)]
     pub(crate) keep_all_for: Option<String>,
-    /// Time between two checks of the repository; 0: never (default 168h, a week)
-    #[arg(long, value_name = "DURATION")]
+    /// Interval between repository checks; 0 for never (default 168h, a week)
+    #[arg(long, value_name = "DURATION", help_heading = heading::CHECKS)]
     pub(crate) check_every: Option<String>,
-    /// Warn of a backup below this size; 0: never (default auto: if it is empty, or has lost three
-    /// quarters)
-    #[arg(long, value_name = "SIZE")]
+    /// Warn if a backup is smaller than this; 0 for never (default auto: if it is empty, or has
+    /// shrunk by three quarters)
+    #[arg(long, value_name = "SIZE", help_heading = heading::CHECKS)]
     pub(crate) min_size: Option<String>,
-    /// Longest time for which tasks are frozen; 0 reads the files as they are (default 10s)
+    /// Maximum time to pause the tasks; 0 reads the files without pausing them (default 10s)
     #[arg(long, value_name = "DURATION")]
     pub(crate) max_pause: Option<String>,
-    /// Shell command that runs in the task first, such as one that writes a dump
-    #[arg(long, value_name = "COMMAND")]
+    /// Shell command to run in the task before the backup, for example to write a dump
+    #[arg(long, value_name = "COMMAND", help_heading = heading::BACKUP_COMMANDS)]
     pub(crate) before: Option<String>,
-    /// Shell command that runs in the task once the files have been read
-    #[arg(long, value_name = "COMMAND")]
+    /// Shell command to run in the task after the files have been read
+    #[arg(long, value_name = "COMMAND", help_heading = heading::BACKUP_COMMANDS)]
     pub(crate) after: Option<String>,
-    /// Shell command that proves a restored backup to be good. It runs on spare volumes, in the
-    /// service's image, without a network
-    #[arg(long, value_name = "COMMAND")]
+    /// Shell command that checks the restored data in a restore test. It runs on temporary volumes,
+    /// in the service's image, without a network
+    #[arg(long, value_name = "COMMAND", help_heading = heading::CHECKS)]
     pub(crate) verify: Option<String>,
-    /// Time between two such rehearsals; 0: only on `volume verify` (default 24h)
-    #[arg(long, value_name = "DURATION")]
+    /// Interval between restore tests; 0 runs them only on `volume verify` (default 24h)
+    #[arg(long, value_name = "DURATION", help_heading = heading::CHECKS)]
     pub(crate) verify_every: Option<String>,
 }
 
@@ -241,7 +244,8 @@ pub(crate) struct RepositoryFlags {
     /// The repository (default: the one that the volume is backed up to)
     #[arg(long, value_name = "URL")]
     pub(crate) from: Option<String>,
-    /// The secret with its credentials (default: the one that the cluster knows for it, or backup)
+    /// The secret with the repository's credentials (default: the one that the cluster has on
+    /// record for it, or backup)
     #[arg(long)]
     pub(crate) secret: Option<String>,
 }
@@ -266,14 +270,15 @@ pub(crate) struct BackupsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct ChoiceFlags {
-    /// Take the last backup up to this time: 2026-03-01T14:00, or a span such as 2h (default: the
-    /// last that the cluster knows)
+    /// Use the last backup up to this time: absolute (2026-03-01T14:00) or relative (2h) (default:
+    /// the last one in the backup catalog)
     #[arg(long, value_name = "TIME")]
     pub(crate) at: Option<String>,
-    /// Take this backup, as `volume backups` lists it
+    /// Use this backup, as listed by `volume backups`
     #[arg(long, value_name = "ID", conflicts_with_all = ["at", "prefer"])]
     pub(crate) snapshot: Option<String>,
-    /// Do not ask if the repository has newer backups than the cluster knows, but take this one
+    /// Which backup to use, without prompting, if the repository has newer backups than the backup
+    /// catalog
     #[arg(long, value_enum, value_name = "WHICH")]
     pub(crate) prefer: Option<Prefer>,
 }
@@ -293,12 +298,12 @@ pub(crate) struct FetchArgs {
     /// The node that reads the repository (default: the volume's, or a manager)
     #[arg(long)]
     pub(crate) node: Option<String>,
-    /// Write to this file, instead of standard output. It appears only once it is whole
+    /// Write to this file instead of standard output. The file appears only when it is complete
     #[arg(short, long, value_name = "FILE")]
     pub(crate) output: Option<PathBuf>,
     /// NAME, NAME@NODE or ID
     pub(crate) volume: String,
-    /// The file's path inside the volume. A directory comes as a tar archive
+    /// The file's path inside the volume. A directory is written as a tar archive
     pub(crate) path: String,
 }
 
@@ -308,11 +313,11 @@ pub(crate) struct RestoreArgs {
     pub(crate) repository: RepositoryFlags,
     #[command(flatten)]
     pub(crate) choice: ChoiceFlags,
-    /// Leave the other volumes of its task as they are; needs --force if there are any
+    /// Do not restore the task's other volumes; requires --force if there are any
     #[arg(long, conflicts_with_all = ["all", "new_name"])]
     pub(crate) only: bool,
-    /// Restore into a volume of this name, and leave the original as it is; one that a service uses
-    /// needs --force
+    /// Restore into a volume with this name, and leave the original unchanged; requires --force if
+    /// a service uses that volume
     #[arg(long = "as", value_name = "NAME")]
     pub(crate) new_name: Option<String>,
     /// Restore all volumes of the repository that the cluster lacks, or whose node is lost
@@ -320,7 +325,7 @@ pub(crate) struct RestoreArgs {
     pub(crate) all: bool,
     #[command(flatten)]
     pub(crate) place: PlaceFlags,
-    /// Do not wait for the end
+    /// Do not wait for the operation to finish
     #[arg(short, long)]
     pub(crate) detach: bool,
     /// NAME, NAME@NODE or ID
@@ -340,33 +345,37 @@ pub(crate) struct UpdateArgs {
 #[group(required = true, multiple = true)]
 pub(crate) struct CopyFlags {
     /// Number of standby copies on other nodes; 0 removes them
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = heading::STANDBY)]
     pub(crate) copies: Option<String>,
-    /// Time between two copies; a failover loses about this much (default 1m)
-    #[arg(long, value_name = "DURATION")]
+    /// Interval between updates of the standby copies; a failover loses about this much data
+    /// (default 1m)
+    #[arg(long, value_name = "DURATION", help_heading = heading::STANDBY)]
     pub(crate) copy_every: Option<String>,
-    /// Keep the volume on btrfs even without copies: backups then need no long pause, and moves no
-    /// long stop
+    /// Store the volume on btrfs even without standby copies, so that backups and moves interrupt
+    /// its tasks only briefly
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = heading::STORAGE)]
     pub(crate) snapshots: Option<bool>,
-    /// Most data in the volume, such as 20g; needed where the data root is not btrfs, and takes 2.5
-    /// times as much disk there
-    #[arg(long)]
+    /// Maximum size of the volume, such as 20g. Required where the data root is not on btrfs, and
+    /// uses 2.5 times as much disk space there
+    #[arg(long, help_heading = heading::STORAGE)]
     pub(crate) size: Option<String>,
-    /// Most bytes per second that are sent to the copies, such as 50m; 0: no limit
-    #[arg(long, value_name = "RATE")]
+    /// Maximum bytes per second sent to the standby copies, such as 50m; 0 for no limit
+    #[arg(long, value_name = "RATE", help_heading = heading::STANDBY)]
     pub(crate) bandwidth: Option<String>,
-    /// Fail over by itself to a copy of at most this age; tasks then stop without a quorum. 0:
-    /// never
-    #[arg(long, value_name = "DURATION")]
+    /// Fail over automatically to a standby copy of at most this age; 0 for never. The volume's
+    /// tasks then stop whenever their node can't reach a quorum of managers
+    #[arg(long, value_name = "DURATION", help_heading = heading::STANDBY)]
     pub(crate) failover_within: Option<String>,
-    /// Its data need not be of one instant with the task's other volumes, as with dumps or a cache.
-    /// Without copies of its own, it is empty after their failover
+    /// Make the volume independent: it need not be crash-consistent with the task's other volumes,
+    /// as with dumps or a cache. Without its own standby copies, it is empty after they fail over
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = heading::STORAGE)]
     pub(crate) apart: Option<bool>,
-    /// Refuse a second task or container that would write it, as a database needs. `false` says
-    /// that its data is for sharing
+    /// Allow only one task or container to write to the volume, as a database requires. `false`
+    /// declares that several may share it
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(help_heading = heading::STORAGE)]
     pub(crate) one_writer: Option<bool>,
 }
 

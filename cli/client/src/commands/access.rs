@@ -6,7 +6,7 @@ use crate::commands::{print, print_objects};
 use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle};
 use serde_json::json;
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use shoal_wire::v1::port::{CHECK, CLOSE, ListenerState, OPEN, OpenPort, PortListener, PortReport};
 
 const COLUMNS: &[Column] =
@@ -37,15 +37,15 @@ async fn open(client: &Client, args: OpenArgs) -> Result<()> {
     let report = client.v1(&OPEN, &[]).body(&request).send().await?;
     if args.new_root {
         eprintln!(
-            "All logins and invitations have ended, and all tokens are removed. Users keep their \
-             grants: `shoal user invite NAME` lets a person in again."
+            "All logins and invitations are revoked, and all tokens are removed. Users keep their \
+             grants: `shoal user invite NAME` lets a person log in again."
         );
     }
     require_all(&report, ListenerState::Listening, "does not listen")?;
     show(&report)?;
     eprintln!(
-        "If your provider has a firewall before the managers, open {}/tcp there. \
-         `shoal user invite` lets people in, and `shoal token create` CI jobs.",
+        "If your provider has a firewall in front of the managers, open {}/tcp there. `shoal user \
+         invite` gives access to people, and `shoal token create` to CI jobs.",
         report.settings.port
     );
     Ok(())
@@ -62,8 +62,8 @@ fn require_all(report: &PortReport, wanted: ListenerState, otherwise: &str) -> R
         return Ok(());
     }
     Err(CliError::NotConverged(format!(
-        "{lines}The settings are stored, and each manager keeps trying to follow them: see \
-         `shoal access show`"
+        "{lines}The settings are stored, and each manager keeps trying to apply them: see `shoal \
+         access show`"
     )))
 }
 

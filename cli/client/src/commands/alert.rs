@@ -97,7 +97,9 @@ async fn test(client: &Client, mut names: Vec<String>) -> Result<()> {
     }
     for_each(&names, async |name| {
         client.v1(&TEST_RECEIVER, &[name]).send().await?;
-        eprintln!("The receiver `{name}` has taken a test message. Check that it has reached you.");
+        eprintln!(
+            "The receiver `{name}` has accepted a test message. Check that it has reached you."
+        );
         print(&format!("{name}\n"))
     })
     .await

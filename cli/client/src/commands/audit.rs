@@ -10,7 +10,7 @@ use crate::render::{human, list};
 use crate::spec::parse;
 use futures_util::StreamExt as _;
 use shoal_model::Timestamp;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::v1::audit::{
     ADD_AUDIT_RECEIVER, AUDIT, AUDIT_STATUS, AuditDelivery, AuditKind, AuditLine, AuditQuery,
     AuditRecord, AuditStatus, NewAuditReceiver, REMOVE_AUDIT_RECEIVER, START_AUDIT, STOP_AUDIT,
@@ -160,7 +160,7 @@ async fn send(client: &Client, mut url: String, name: Option<String>) -> Result<
     let new = NewAuditReceiver { url: url.trim().to_owned(), name };
     let added = client.v1(&ADD_AUDIT_RECEIVER, &[]).body(&new).send().await?;
     eprintln!(
-        "Added the receiver `{}`. See whether it takes the records: shoal audit status",
+        "Added the receiver `{}`. See whether it accepts the records: shoal audit status",
         added.name
     );
     let Some(key) = added.key else { return Ok(()) };
@@ -184,9 +184,9 @@ async fn status(client: &Client, format: Option<&str>) -> Result<()> {
 fn status_text(status: &AuditStatus) -> String {
     let mut text = String::from(match (status.recording, status.chosen) {
         (true, _) => "The managers record.\n",
-        (false, true) => "An admin has stopped the recording. Start it with: shoal audit start\n",
+        (false, true) => "An admin has stopped audit logging. Start it with: shoal audit start\n",
         (false, false) => {
-            "The managers will record once the cluster has users, or after: shoal audit start\n"
+            "Audit logging starts once the cluster has users, or after: shoal audit start\n"
         }
     });
     let headings = |names: [&str; 4]| vec![names.map(str::to_owned).to_vec()];

@@ -115,7 +115,7 @@ pub(crate) async fn unlock_key(client: &Client, rotate: bool, quiet: bool) -> Re
     let mut received = Vec::new();
     let mut shown = false;
     while let Some(chunk) = futures_util::StreamExt::next(&mut chunks).await {
-        received.extend(chunk.map_err(CliError::io("put the unlock key in force"))?);
+        received.extend(chunk.map_err(CliError::io("activate the unlock key"))?);
         if !shown && let Ok(answer) = serde_json::from_slice::<UnlockKey>(&received) {
             show_key(&answer.unlock_key.0, quiet)?;
             shown = true;

@@ -37,7 +37,7 @@ pub(super) async fn write(client: &Client, args: BackupArgs) -> Result<()> {
         fs::remove_file(&key_file).map_err(CliError::file("remove", &key_file))?;
     } else if is_new {
         eprintln!(
-            "Created a key in `{}`. Keep a copy of it, apart from the backups.",
+            "Created a key in `{}`. Keep a copy of it, separately from the backups.",
             key_file.display()
         );
     }
@@ -96,8 +96,10 @@ pub(super) async fn restore(client: &Client, args: RestoreArgs) -> Result<()> {
         )?;
     }
     print(
-        "The cluster goes on making backups, but removes none, because this may be a drill. If the original is\n\
-         gone for good, say so once the data is back: `shoal swarm backup --accept`\n",
+        "The cluster continues to make backups, but deletes none, because this may be a drill. If \
+         the original is\n\
+         gone for good, mark this cluster as production once the data is restored: `shoal swarm \
+         backup --accept`\n",
     )?;
     let swarm: Swarm = client.get(&["swarm"]).json().await?;
     if swarm.spec.encryption_config.auto_lock_managers == Some(true) {
@@ -128,7 +130,8 @@ fn show(state: &StateSummary) -> Result<()> {
         return Ok(());
     }
     print(&format!(
-        "Previews: {}\n{:10}each is removed with its data once its whole time, and at least a day, has passed anew\n",
+        "Previews: {}\n\
+         {:10}each is removed with its data after a new, full lifetime of at least a day\n",
         list(&state.previews),
         "",
     ))

@@ -1,5 +1,5 @@
-//! How far a stream of log lines or events has been printed, so that another manager can go on with
-//! it.
+//! How far a stream of log lines or events has been printed, so that it can resume on another
+//! manager.
 
 use shoal_model::Timestamp;
 use std::collections::HashMap;

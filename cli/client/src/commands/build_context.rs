@@ -1,18 +1,18 @@
-//! The context of a build in a folder of this machine.
+//! A build context in a local directory.
 
 use crate::args::build::BuildArgs;
 use crate::checkout::{ContextFilter, git, is_bookkeeping};
 use crate::error::{CliError, Result};
 use crate::repository;
-use shoal_model::digest::{Algorithm, Digest};
-use shoal_model::hash::{Hasher, sha256};
+use shoal_model::image::digest::{Algorithm, Digest};
+use shoal_model::image::hash::{Hasher, sha256};
 use shoal_tree::local::{Node, Root};
 use shoal_tree::{Entry, IgnoreRules, Kind, Packer, Sink, TreeNode as _, path_of};
 use std::io::{self, BufRead, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
 pub(super) struct LocalContext {
-    /// The real path of the folder.
+    /// The real path of the directory.
     pub(super) dir: PathBuf,
     pub(super) dockerfile_path: PathBuf,
     pub(super) dockerfile: Vec<u8>,
@@ -78,7 +78,8 @@ impl LocalContext {
             }
             let (entry, _) = node.entry(path)?;
             let mode = self.mode(&entry);
-            // A commit has no empty folders, and the others show in the names of their files.
+            // A commit has no empty directories, and the others are implied by the paths of their
+            // files.
             if entry.kind == Kind::Directory && mode == 0o755 {
                 return Ok(());
             }
@@ -105,7 +106,7 @@ impl LocalContext {
     }
 }
 
-/// The path of the Dockerfile, the folder that its links must stay in, and its content.
+/// The path of the Dockerfile, the directory that its symlinks must stay in, and its content.
 pub(super) fn read_dockerfile(args: &BuildArgs) -> Result<(PathBuf, Option<PathBuf>, Vec<u8>)> {
     let dir = Path::new(&args.context);
     let usual = ["Dockerfile", "dockerfile"].into_iter().find(|name| dir.join(name).exists());

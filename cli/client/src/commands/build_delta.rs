@@ -1,5 +1,5 @@
-//! Sends the context of a build to a far daemon as its differences from the last one, which that
-//! daemon has kept.
+//! Sends a build context to a remote daemon as a delta against the previous one, which that daemon
+//! has cached.
 
 use super::build_parts::query;
 use crate::args::build::BuildArgs;
@@ -8,7 +8,7 @@ use crate::error::{CliError, Result};
 use futures_util::{StreamExt as _, TryStreamExt as _, future, stream};
 use hyper::body::Bytes;
 use shoal_delta::Encoder;
-use shoal_model::hash::sha256;
+use shoal_model::image::hash::sha256;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::image::KEPT_CONTEXT;
 use std::path::Path;

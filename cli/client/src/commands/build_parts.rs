@@ -6,7 +6,7 @@ use crate::client::Client;
 use crate::connection::config::variable;
 use crate::error::{CliError, Result};
 use futures_util::future::try_join_all;
-use shoal_model::level;
+use shoal_model::cluster::level;
 use shoal_wire::docker::image::ImageInspect;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::build_plan::{
@@ -14,7 +14,7 @@ use shoal_wire::v1::build_plan::{
 };
 use shoal_wire::v1::image::BuildQuery;
 
-/// Asks for the plan of each build. A daemon without that route builds everything by itself.
+/// Requests the plan of each build. A daemon that lacks this endpoint builds everything locally.
 pub(super) async fn plans(client: &Client, builds: Vec<WantedBuild>) -> Result<Vec<BuildPlan>> {
     let count = builds.len();
     if count == 0 {
@@ -65,7 +65,8 @@ impl Parts {
         }
         let lack = |part: &BuildPart| match (&part.node, obstacle) {
             (Some(node), Some(obstacle)) => Some(format!(
-                "node `{}` could build for {}, but a build with {obstacle} stays on one node",
+                "node `{}` could build for {}, but a build with {obstacle} can't be split across \
+                 nodes",
                 node.name, part.platform
             )),
             _ => part.lack.clone(),
@@ -135,7 +136,8 @@ impl Part {
     async fn manifest(&self, id: String) -> Result<String> {
         let call = self.client.get(&["images", &id, "json"]).query(&[("manifests", true)]);
         let descriptor = call.json::<ImageInspect>().await?.descriptor;
-        let missing = || CliError::Protocol(format!("the builder names no manifest of image {id}"));
+        let missing =
+            || CliError::Protocol(format!("the builder reported no manifest for image {id}"));
         descriptor.map(|found| found.digest).ok_or_else(missing)
     }
 }

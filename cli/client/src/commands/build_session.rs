@@ -13,7 +13,7 @@ use hyper::body::Bytes;
 use serde::Serialize;
 use shoal_buildkit::names::{UPLOAD_URL, random_id};
 use shoal_buildkit::session::{SessionOffer, top_of};
-use shoal_model::reference::LAYOUT_SCHEME;
+use shoal_model::image::reference::LAYOUT_SCHEME;
 use shoal_spawn::AbortOnDropHandle;
 use std::collections::BTreeMap;
 use std::io;

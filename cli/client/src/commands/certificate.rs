@@ -8,7 +8,7 @@ use crate::render::list::{self, Column, ListStyle};
 use crate::wait::{Changes, Look, retry, wait_until};
 use hyper::StatusCode;
 use serde_json::json;
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use shoal_wire::v1::certificate::{
     AcmeSettings, DnsSettings, KeyKind, LIST, LOCAL_ROOT, RENEW, ROTATE, RotateQuery, SET_SETTINGS,
     SETTINGS,
@@ -107,14 +107,15 @@ async fn follow_rotation(client: &Client) -> Result<Vec<String>> {
             let lines = left.into_iter().map(|certificate| {
                 let why = certificate.problem.as_deref().unwrap_or("see `shoal cert inspect`");
                 format!(
-                    "the old key of `{}` is still good, and the leader keeps trying: {why}",
+                    "the old key of `{}` is still valid, and the leader keeps trying: {why}",
                     certificate.host
                 )
             });
             let unrevoked = ended.iter().filter(|certificate| certificate.unrevoked);
             let refusals = unrevoked.map(|certificate| {
                 format!(
-                    "`{}` has a new key, but the authority refuses to revoke an old certificate: ask its operator to do that",
+                    "`{}` has a new key, but the CA refuses to revoke an old certificate: ask its \
+                     operator to do that",
                     certificate.host
                 )
             });
@@ -189,8 +190,8 @@ fn changed(current: AcmeSettings, args: ConfigArgs) -> Result<AcmeSettings> {
     };
     let roots = args.directory_roots.as_deref().map(read).transpose()?;
     let dns = changed_dns(current.dns.unwrap_or_default(), &args);
-    // An external account binding is valid at one ACME authority only, so the old one is dropped if
-    // the directory changes.
+    // An external account binding is valid at one ACME CA only, so the old one is dropped if the
+    // directory changes.
     let is_same = args.directory.is_none() || args.directory == current.directory;
     Ok(AcmeSettings {
         directory: text(args.directory, current.directory),

@@ -1,4 +1,4 @@
-//! Changes of objects that others may change at the same time.
+//! Updates objects that others may change concurrently.
 
 use crate::error::{CliError, Result};
 use shoal_wire::v1::ErrorCode;

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::commands::volume::new_id;
 use crate::commands::{print, short_id};
 use crate::error::{CliError, Result};
-use crate::render::volumes::{APPEND_ONLY, size, verdict};
+use crate::render::volumes::{APPEND_ONLY, outcome, size};
 use crate::wait::{Changes, Look, retry, wait_until};
 use shoal_wire::v1::cluster_backup::{
     ACCEPT, BACK_UP, CHECK, ClusterBackupPolicy, ClusterBackups, INSPECT, SET_POLICY, TURN_OFF,
@@ -28,7 +28,9 @@ pub(super) async fn accept(
     only_checks: bool,
 ) -> Result<()> {
     retry(client, || client.v1(&ACCEPT, &[]).send()).await?;
-    eprintln!("This cluster counts as the real one, and takes the earlier backups for its own.");
+    eprintln!(
+        "This cluster is now marked as production, and treats the earlier backups as its own."
+    );
     if flags.to.is_none() && inspect(client).await?.policy.is_none() {
         return Ok(());
     }
@@ -79,7 +81,8 @@ pub(super) async fn back_up(
         ));
     }
     let failed = now.failed_backup.filter(|failed| failed.id == request.id);
-    let replaced = || "another backup or other settings have replaced it".to_owned();
+    let replaced =
+        || "it was superseded by another backup, or the settings have changed".to_owned();
     let why = failed.map_or_else(replaced, |failed| failed.reason);
     Err(CliError::Refused(format!("the backup of the cluster's state failed: {why}")))
 }
@@ -92,14 +95,15 @@ async fn check(client: &Client, request: &NewBackup) -> Result<()> {
         Ok(if is_running { Look::Pending } else { Look::Done(now) })
     })
     .await?;
-    let checked = verdict(&now.checks, "the cluster's state")?;
+    let checked = outcome(&now.checks, "the cluster's state")?;
     print(&checked)?;
     match now.failed_rehearsal {
-        None => print("The last backup was read back, and the state in it is sound.\n"),
-        Some(failed) => Err(CliError::Refused(format!(
-            "the rehearsal of a restore has failed: {}",
-            failed.reason
-        ))),
+        None => print(
+            "Verified: the last backup was read back, and the cluster state in it is intact.\n",
+        ),
+        Some(failed) => {
+            Err(CliError::Refused(format!("the restore test has failed: {}", failed.reason)))
+        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! Shows the leader's account of a service until it has converged, and explains why if it can't.
+//! Shows a service's progress, as the leader reports it, until it has converged, and explains why
+//! if it can't.
 
 use crate::client::Client;
 use crate::commands::explain::harmless;
@@ -152,8 +153,9 @@ fn failure(service: &str, goal: Goal, progress: &Progress) -> Option<String> {
              Next: find the cause with `shoal svc logs {service}`."
         ),
         (None, Phase::Paused) => format!(
-            "service {service}: {reason}\nIts tasks stay as they are, so both versions may be serving, or neither. \
-             Next: `shoal svc explain {service}` shows how to go on or back."
+            "service {service}: {reason}\n\
+             Its tasks stay as they are, so both versions may be serving, or neither. Next: \
+             `shoal svc explain {service}` shows how to continue or roll back."
         ),
         (None, Phase::Failed) => format!("service {service}: {reason}"),
         (None, Phase::Converging | Phase::Settling | Phase::Converged) => return None,

@@ -31,7 +31,7 @@ pub(crate) async fn leave(
     follow(client, ask, say).await
 }
 
-/// Waits until no visitor is sent to a node that has been drained.
+/// Waits until no traffic is sent to a node that has been drained.
 pub(crate) async fn follow_drain(client: &Client, node_id: &str, say: impl Fn(&str)) -> Result<()> {
     let ask = async || {
         let nodes = client.v1(&INGRESS, &[]).send().await?.nodes;
@@ -80,7 +80,7 @@ pub(crate) fn unless_too_old(outcome: Result<()>) -> Result<()> {
     outcome.or_else(|error| if is_too_old(&error) { Ok(()) } else { Err(error) })
 }
 
-/// Whether a request about the entrance has failed because the cluster still has nodes of 0.1.0.
+/// Whether a request about ingress has failed because the cluster still has nodes of 0.1.0.
 pub(crate) const fn is_too_old(error: &CliError) -> bool {
     matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::FailedPrecondition))
 }
@@ -98,7 +98,7 @@ async fn follow(
         let awaited = awaited.unwrap_or_default();
         match state {
             LeaveState::Left => {}
-            LeaveState::Last => say("no other node can take its visitors, so it stays in service"),
+            LeaveState::Last => say("no other node can take over its traffic, so it stays in service"),
             LeaveState::TimedOut => say(&format!(
                 "gave up waiting for {awaited}: see `shoal status` for a provider that fails, or allow \
                  more time with `shoal ingress update --leave-timeout`"

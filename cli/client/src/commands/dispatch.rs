@@ -10,7 +10,7 @@ use crate::args::user::UserCommand;
 use crate::args::{Cli, Command};
 use crate::client::Client;
 use crate::commands::build::build;
-use crate::commands::folder::Folder;
+use crate::commands::directory::Directory;
 use crate::commands::prune::{Unused, prune};
 use crate::commands::scope::Scope;
 use crate::commands::{
@@ -24,8 +24,8 @@ use crate::program::program_name;
 use shoal_model::secret::SecretKind;
 
 /// Runs a client command.
-pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli, folder: &Folder) -> Result<()> {
-    // These need no daemon: a broken context must not keep the user from mending it.
+pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli, directory: &Directory) -> Result<()> {
+    // These need no daemon: a broken context must not keep the user from fixing it.
     match command {
         Command::Context(command) => context::dispatch(&flags, command).await,
         Command::Logout(args) => registry::logout(args),
@@ -34,21 +34,21 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli, folder: &Folder) -
         Command::Stack(StackCommand::Config(args)) => stack::config(&args),
         Command::OnContainer(ContainerAction::Logs(args)) if program_name() != "docker" => {
             let machine = Client::new(&flags)?;
-            until_interrupted(Box::pin(super::logs_by_name::show(&machine, args, folder))).await
+            until_interrupted(Box::pin(super::logs_by_name::show(&machine, args, directory))).await
         }
-        command => in_scope(&Client::new(&flags)?, command, folder).await,
+        command => in_scope(&Client::new(&flags)?, command, directory).await,
     }
 }
 
 /// Sends a command to the machine or to the cluster, and keeps what the context knows of the
 /// managers true.
-async fn in_scope(machine: &Client, command: Command, folder: &Folder) -> Result<()> {
+async fn in_scope(machine: &Client, command: Command, directory: &Directory) -> Result<()> {
     let scope = Scope::of(&command);
     let client = match scope {
         Scope::Machine | Scope::Membership => machine.clone(),
         Scope::Cluster | Scope::Managers => machine.of_cluster(),
     };
-    client.attending(Box::pin(on_daemon(&client, command, folder))).await?;
+    client.attending(Box::pin(on_daemon(&client, command, directory))).await?;
     match (scope, &client.managers) {
         (Scope::Membership, Some(_)) => Roster::forget(&client.context),
         (Scope::Managers, Some(managers)) => managers.refresh().await,
@@ -58,8 +58,8 @@ async fn in_scope(machine: &Client, command: Command, folder: &Folder) -> Result
 }
 
 #[expect(clippy::too_many_lines, reason = "one flat table with an arm per command")]
-async fn on_daemon(client: &Client, mut command: Command, folder: &Folder) -> Result<()> {
-    folder.complete_names(client, &mut command).await?;
+async fn on_daemon(client: &Client, mut command: Command, directory: &Directory) -> Result<()> {
+    directory.complete_names(client, &mut command).await?;
     match command {
         Command::Service(command) => service::dispatch(client, command).await,
         Command::Deploy { project_name, args, .. } => {
@@ -99,7 +99,7 @@ async fn on_daemon(client: &Client, mut command: Command, folder: &Folder) -> Re
             if let Some((verb, name)) = named
                 && !matches!(outcome, Ok(()) | Err(CliError::Exit(_)))
             {
-                folder.suggest_service(client, verb, &name).await;
+                directory.suggest_service(client, verb, &name).await;
             }
             outcome
         }
@@ -125,7 +125,7 @@ async fn on_daemon(client: &Client, mut command: Command, folder: &Folder) -> Re
         Command::Info(args) => system::dispatch(client, SystemCommand::Info(args)).await,
         Command::Events(args) => system::dispatch(client, SystemCommand::Events(args)).await,
         Command::Requests(args) => {
-            super::requests::requests(client, args, folder.stack().ok()).await
+            super::requests::requests(client, args, directory.stack().ok()).await
         }
         Command::Usage(args) => super::usage::usage(client, args).await,
         Command::Status { all, format } => status::status(client, all, format).await,
@@ -158,7 +158,7 @@ async fn on_builder(client: &Client, command: BuilderCommand) -> Result<()> {
         BuilderCommand::Prune { all, keep_storage, args } => {
             let keep_bytes =
                 crate::spec::resources::bytes("--keep-storage", keep_storage.as_deref())?;
-            prune(client, &[Unused::BuildCache { all, keep_bytes }], args).await
+            prune(client, &[Unused::BuildCache { all, keep_bytes }], args.prune).await
         }
     }
 }
@@ -199,7 +199,7 @@ async fn on_image(client: &Client, command: ImageCommand) -> Result<()> {
         ImageCommand::Rm(args) => image::rmi(client, args).await,
         ImageCommand::Inspect(args) => image::inspect(client, args).await,
         ImageCommand::Prune { all, args } => {
-            prune(client, &[Unused::Images { tagged: all }], args).await
+            prune(client, &[Unused::Images { tagged: all }], args.prune).await
         }
         ImageCommand::Action(action) => match action {
             ImageAction::Build(args) => build(client, &args).await,

@@ -7,7 +7,7 @@ use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle};
 use crate::wait::{Changes, Look, retry, wait_until};
 use serde_json::json;
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use shoal_wire::v1::dns::{
     ADOPT, DnsName, DnsNameState, DnsRecords, DnsRecordsUpdate, RECORDS, UPDATE,
 };
@@ -36,7 +36,10 @@ pub(crate) async fn dispatch(client: &Client, command: DnsCommand) -> Result<()>
         DnsCommand::Disable => {
             let update = DnsRecordsUpdate { enabled: Some(false), ..DnsRecordsUpdate::default() };
             client.v1(&UPDATE, &[]).body(&update).send().await?;
-            print("The records stay as they are, and no longer follow the nodes in service.\n")
+            print(
+                "The records stay as they are, and are no longer updated when nodes enter or \
+                 leave service.\n",
+            )
         }
         DnsCommand::Adopt { names, all } => adopt(client, names, all).await,
     }
@@ -54,14 +57,14 @@ async fn update(client: &Client, enabled: Option<bool>, args: SettingsArgs) -> R
     client.v1(&UPDATE, &[]).body(&update).send().await?;
     let records = settled(client, |_| true).await?;
     if args.ttl.is_some_and(|ttl| ttl < records.ttl_seconds) {
-        eprintln!("WARNING: the provider's records live for at least {} s", records.ttl_seconds);
+        eprintln!("WARNING: the provider's minimum TTL is {} s", records.ttl_seconds);
     }
     show(&records, &ListStyle { format: None, quiet: None })?;
     let is_unfinished =
         |name: &DnsName| matches!(name.state, DnsNameState::Pending | DnsNameState::Failing);
     if records.names.iter().any(is_unfinished) {
         return Err(CliError::NotConverged(
-            "the settings are stored, but not all records are in line; the leader keeps trying"
+            "the settings are stored, but not all records are up to date; the leader keeps trying"
                 .to_owned(),
         ));
     }
@@ -139,15 +142,17 @@ fn show(records: &DnsRecords, style: &ListStyle<'_>) -> Result<()> {
         return Ok(());
     }
     if !records.enabled {
-        eprintln!("The cluster keeps no DNS records. `shoal ingress dns enable` turns them on.");
+        eprintln!(
+            "The cluster does not manage DNS records. `shoal ingress dns enable` turns them on."
+        );
     }
     for warning in &records.warnings {
         eprintln!("WARNING: {}", printable(warning, usize::MAX));
     }
     if records.names.iter().any(|name| name.state == DnsNameState::Taken) {
         eprintln!(
-            "`shoal ingress dns adopt NAME` gives a taken name to the cluster, and \
-             `shoal ingress dns update --ignore-add NAME` leaves it to you."
+            "`shoal ingress dns adopt NAME` lets the cluster replace a name's existing records, \
+             and `shoal ingress dns update --ignore-add NAME` leaves them to you."
         );
     }
     Ok(())

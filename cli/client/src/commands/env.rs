@@ -9,7 +9,7 @@ use crate::render::list::{self, ListStyle};
 use crate::terminal;
 use serde::Serialize;
 use shoal_compose::LABEL_STACK;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::docker::service::Service;
 use shoal_wire::v1::variables::{
     EDIT_VARIABLES, StackVariables, VARIABLES, VariableEdit, VariableState,
@@ -98,7 +98,7 @@ fn assignment(text: &str) -> Result<(String, String)> {
 /// that the admin was shown, whatever a deployer stores meanwhile.
 async fn accept(client: &Client, stack: &str) -> Result<()> {
     if !client.is_admin().await? {
-        return Err(CliError::refused("only an admin can accept the values of deployers"));
+        return Err(CliError::refused("only an admin can accept values that deployers have set"));
     }
     let mut files = BTreeMap::<String, BTreeMap<String, String>>::new();
     let mut lines = BTreeSet::new();
@@ -114,7 +114,10 @@ async fn accept(client: &Client, stack: &str) -> Result<()> {
     if files.is_empty() {
         return print(&format!("Stack {stack} has no value to accept.\n"));
     }
-    print(&format!("These values will count as yours:\n{}", String::from_iter(lines)))?;
+    print(&format!(
+        "These values will be treated as if you had set them:\n{}",
+        String::from_iter(lines)
+    ))?;
     if !prune::confirm()? {
         return Err(CliError::refused("nothing was accepted"));
     }

@@ -106,7 +106,7 @@ mod tests {
             ..TaskExplanation::default()
         };
         let mut tasks = vec![
-            task("web.1", "no room", "add a node"),
+            task("web.1", "no memory", "add a node"),
             task("web.2", "no port", "add a node"),
             task("web.3", "it has crashed", "read the log"),
         ];
@@ -122,7 +122,7 @@ mod tests {
         assert_eq!(
             explanation_text(&Explanation { summary, tasks }),
             "update paused\n  to fix: read the log; or undo it\n\n\
-             web.1 (pending): no room\n  a: no CPU; no memory\n  to fix: add a node\n\n\
+             web.1 (pending): no memory\n  a: no CPU; no memory\n  to fix: add a node\n\n\
              web.2 (pending): no port\n\n\
              web.3 (pending): it has crashed\n"
         );

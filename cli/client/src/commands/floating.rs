@@ -1,4 +1,4 @@
-//! `shoal ingress floating …`: addresses that move to a node in service.
+//! `shoal ingress floating …`: floating IPs, which move to a node in service.
 
 use crate::args::alert::TableArgs;
 use crate::args::ingress::{FloatingArgs, FloatingCommand};
@@ -31,10 +31,10 @@ const POLL_PERIOD: Duration = Duration::from_millis(200);
 /// A problem ends the wait for a new address once it has lasted this long. By then a provider was
 /// asked twice.
 const PROBLEM_WAIT: Duration = Duration::from_secs(5);
-/// The longest wait for a new floating address. It is longer than any one call to a provider.
+/// The longest wait for a new floating IP. It is longer than any one call to a provider.
 const ADD_WAIT_MAX: Duration = Duration::from_secs(120);
-/// The longest wait for the removal of a floating address. A reachable node gives an address up
-/// within a second.
+/// The longest wait for the removal of a floating IP. A reachable node releases an address within a
+/// second.
 const REMOVE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) async fn dispatch(client: &Client, command: FloatingCommand) -> Result<()> {
@@ -111,7 +111,7 @@ async fn remove(client: &Client, address: &str) -> Result<()> {
             return Ok(Look::Pending);
         }
         let nodes = left.former.join(", ");
-        eprintln!("{address}: {nodes} may still have it, and gives it up once it can be reached");
+        eprintln!("{address}: {nodes} may still have it, and releases it once it can be reached");
         Ok(Look::Done(()))
     })
     .await?;

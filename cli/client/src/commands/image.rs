@@ -12,7 +12,7 @@ use crate::commands::{filters, for_each, inspect_each, print, style};
 use crate::error::{CliError, Result};
 use crate::render::images;
 use crate::render::list::{self, Column, ListStyle};
-use shoal_model::reference::{Reference, split_tag};
+use shoal_model::image::reference::{Reference, split_tag};
 use shoal_model::spec::Platform;
 use shoal_wire::docker::container::IdResponse;
 use shoal_wire::docker::image::{self as wire, HistoryItem, ImageSummary, Removed, SearchResult};

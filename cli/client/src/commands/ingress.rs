@@ -1,4 +1,4 @@
-//! `shoal ingress …`: the nodes that visitors are sent to.
+//! `shoal ingress …`: the nodes that receive traffic from outside the cluster.
 
 use crate::args::alert::TableArgs;
 use crate::args::ingress::{IngressCommand, UpdateArgs};
@@ -19,7 +19,7 @@ use std::time::SystemTime;
 const COLUMNS: &[Column] = &[
     ("NODE", "Name"),
     ("IN SERVICE", "InService"),
-    ("STANDING", "Standing"),
+    ("STATUS", "Standing"),
     ("SINCE", "Since"),
     ("PUBLIC ADDRESSES", "Addresses"),
     ("NOTE", "Reason"),
@@ -70,20 +70,21 @@ async fn confirm(client: &Client, node: &str, addresses: Vec<String>) -> Result<
     print(&format!("{node}\n"))
 }
 
-/// Succeeds only if no visitor comes any more, so that `shoal ingress leave NODE && poweroff` is
-/// safe.
+/// Succeeds only if the node no longer receives traffic, so that `shoal ingress leave NODE &&
+/// poweroff` is safe.
 async fn leave(client: &Client, node: &str, seconds: u64) -> Result<()> {
     let say = |text: &str| eprintln!("{node}: {text}");
     let id = client.get(&["nodes", node]).json::<Node>().await?.id;
     let nodes = client.v1(&INGRESS, &[]).send().await?.nodes;
     if !nodes.iter().any(|found| found.id == id && found.standing != IngressStanding::Idle) {
-        say("it runs no proxy, so it has nothing to leave");
+        say("it runs no proxy, so it is already out of service");
     }
     if departure::leave(client, &id, Some(seconds), say).await? == LeaveState::Left {
         return print(&format!("{node}\n"));
     }
     Err(CliError::Refused(format!(
-        "visitors still come to node `{node}`. It goes on leaving; `shoal ingress return {node}` ends that"
+        "clients still reach node `{node}`. It is still being taken out of service; `shoal \
+         ingress return {node}` cancels that"
     )))
 }
 

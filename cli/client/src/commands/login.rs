@@ -15,7 +15,7 @@ use crate::wait::retry;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use shoal_model::Timestamp;
-use shoal_model::error::{chain, printable};
+use shoal_model::primitives::error::{chain, printable};
 use shoal_transport::ca::site::client_certificate;
 use shoal_transport::files::pem;
 use shoal_transport::login_text::{Link, pin_of_token};
@@ -40,8 +40,8 @@ pub(super) async fn login(args: LoginArgs) -> Result<()> {
     let own =
         own.map_err(|err| CliError::Refused(format!("failed to make a key: {}", chain(&err))))?;
     // An invitation works once, so settings that can't be written must show before it is spent.
-    let folder = context::dir("tls", &name);
-    std::fs::create_dir_all(&folder).map_err(CliError::file("write", &folder))?;
+    let directory = context::dir("tls", &name);
+    std::fs::create_dir_all(&directory).map_err(CliError::file("write", &directory))?;
     let device = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
     let redemption = Redemption { invitation, certificate: STANDARD.encode(&own.der), device };
     let client = stranger(&link)?;
@@ -86,8 +86,8 @@ fn read_link(args: &LoginArgs) -> Result<Link> {
         std::io::stdin().read_line(&mut text).map_err(CliError::io("read standard input"))?;
     }
     // The text may be most of a secret, so the error does not repeat it.
-    let expected =
-        "this is not a whole link: expected shoal://HOST:PORT/… as `shoal user invite` prints it";
+    let expected = "this is not a complete link: expected shoal://HOST:PORT/… as `shoal user invite` prints \
+         it";
     let mut link = Link::parse(&text).ok_or_else(|| CliError::Usage(expected.to_owned()))?;
     if let Some(address) = &args.address {
         let invalid = || crate::spec::parse::invalid("--address", address, "expected HOST[:PORT]");
@@ -174,7 +174,8 @@ pub(super) async fn logout(flags: &GlobalFlags) -> Result<()> {
 async fn end_session(client: &Client) -> Result<()> {
     if client.v1(&WHOAMI, &[]).send().await?.login != Some(LoginKind::Session) {
         return Err(CliError::refused(
-            "SHOAL_TOKEN holds no session, but a token: an admin ends that with `shoal token rm`",
+            "SHOAL_TOKEN holds an access token, not a session: an admin can revoke it with `shoal \
+             token rm`",
         ));
     }
     client.v1(&LOG_OUT, &[]).send().await

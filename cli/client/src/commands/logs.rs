@@ -1,4 +1,4 @@
-//! The output of containers, on its way to our own streams.
+//! Copies the output of containers to our own standard output and standard error.
 
 use crate::args::container::{LogFlags, LogsArgs};
 use crate::args::stack::HERE;

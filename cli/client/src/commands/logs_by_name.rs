@@ -1,19 +1,19 @@
-//! `shoal logs`, whose name may be a container's, a service's, or none for the folder's stack.
+//! `shoal logs`, whose name may be a container's, a service's, or none for the directory's stack.
 
 use crate::args::container::LogsArgs;
 use crate::args::service;
 use crate::args::stack::HERE;
 use crate::client::Client;
 use crate::commands::container::details;
-use crate::commands::folder::Folder;
+use crate::commands::directory::Directory;
 use crate::commands::{logs, service_logs, short_id};
 use crate::error::{CliError, Result};
 use shoal_wire::docker::service::Service;
 
-pub(super) async fn show(machine: &Client, args: LogsArgs, folder: &Folder) -> Result<()> {
+pub(super) async fn show(machine: &Client, args: LogsArgs, directory: &Directory) -> Result<()> {
     let name = args.container.as_str();
     if name == HERE {
-        let (stack, cluster) = (folder.stack()?, folder.cluster(machine)?);
+        let (stack, cluster) = (directory.stack()?, directory.cluster(machine)?);
         if args.details {
             return Err(CliError::refused("--details needs the name of a service or a container"));
         }
@@ -22,7 +22,7 @@ pub(super) async fn show(machine: &Client, args: LogsArgs, folder: &Folder) -> R
     }
     let container = machine.attending(is_exact_container(machine, name)).await;
     if !matches!(container, Ok(Some(true))) {
-        let found = service_named(machine, name, folder).await;
+        let found = service_named(machine, name, directory).await;
         match (found, container) {
             (Ok(Some((cluster, service))), _) => {
                 return cluster.attending(of_service(&cluster, service, args)).await;
@@ -52,10 +52,10 @@ async fn is_exact_container(machine: &Client, name: &str) -> Result<Option<bool>
 async fn service_named(
     machine: &Client,
     name: &str,
-    folder: &Folder,
+    directory: &Directory,
 ) -> Result<Option<(Client, String)>> {
-    let cluster = folder.cluster(machine)?;
-    let service = cluster.attending(folder.service(&cluster, name)).await?;
+    let cluster = directory.cluster(machine)?;
+    let service = cluster.attending(directory.service(&cluster, name)).await?;
     Ok(service.map(|service| (cluster, service)))
 }
 

@@ -48,7 +48,7 @@ pub(crate) async fn dispatch(client: &Client, command: NetworkCommand) -> Result
             let request = NetworkDisconnect { container, force };
             Ok(client.post(&["networks", &network, "disconnect"]).body(&request).send().await?)
         }
-        NetworkCommand::Prune(args) => prune(client, &[Unused::Networks], args).await,
+        NetworkCommand::Prune(args) => prune(client, &[Unused::Networks], args.prune).await,
     }
 }
 

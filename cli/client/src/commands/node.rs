@@ -97,9 +97,10 @@ async fn choose(client: &Client, node: &str, machine: String) -> Result<()> {
     let request = MachineChoice { machine };
     client.v1(&CHOOSE_MACHINE, &[&resolved(client, node).await?]).body(&request).send().await?;
     eprintln!(
-        "{node}: every machine but {} is kept out, and keeps its data. Switch it off, or make it a \
-         machine of its own with `shoal leave --force` there. If the chosen one has older data than \
-         a standby copy, that service stays down, and `shoal status` asks which data you want.",
+        "{node}: every machine but {} is locked out of the cluster, and keeps its data. Switch it \
+         off, or make it a standalone machine with `shoal leave --force` there. If the chosen one \
+         has older data than a standby copy, that service stays down, and `shoal status` asks \
+         which data you want.",
         request.machine
     );
     print(&format!("{node}\n"))

@@ -89,12 +89,13 @@ fn size(bytes: u64) -> String {
 }
 
 pub(crate) async fn prune(client: &Client, args: NodePruneArgs) -> Result<()> {
-    let NodePruneArgs { all, containers, volumes, force, nodes } = args;
+    let NodePruneArgs { all, containers, volumes, yes, force, nodes } = args;
     if !volumes.is_empty() && nodes.len() > 1 {
-        let text = "`--volume` takes one node: the same name holds other data on each";
+        let text = "`--volume` takes one node: volumes with the same name hold different data on each \
+             node";
         return Err(CliError::Usage(text.to_owned()));
     }
-    if !force {
+    if !yes && !force {
         let images = if all { "all unused images" } else { "unused images without a name" };
         let mut lost = vec![images.to_owned(), "unused build cache".to_owned()];
         lost.extend(containers.then(|| "stopped containers that belong to no task".to_owned()));

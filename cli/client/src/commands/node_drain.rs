@@ -86,7 +86,8 @@ impl<'a> Follower<'a> {
         let unserved = [starting, failing].concat();
         if !unserved.is_empty() {
             say(format!(
-                "these tasks don't serve on another node yet: {}. `shoal svc explain SERVICE` says why",
+                "these tasks are not ready on another node yet: {}. `shoal svc explain SERVICE` \
+                 says why",
                 names(&unserved)
             ));
         }
@@ -106,8 +107,9 @@ impl<'a> Follower<'a> {
             )));
         } else if !progress.unrestartable.is_empty() {
             return Err(CliError::Refused(format!(
-                "node `{name}` is not empty, because these tasks can't be restarted, and still run: \
-                 {}. Wait for their end, or stop them with `shoal node drain --timeout 0 {name}`",
+                "node `{name}` is not empty, because these tasks can't be restarted, and still \
+                 run: {}. Wait for them to finish, or stop them with `shoal node drain --timeout \
+                 0 {name}`",
                 names(&progress.unrestartable)
             )));
         }

@@ -9,7 +9,7 @@ use crate::interrupt::until_interrupted;
 use crate::spec::parse;
 use crate::terminal;
 use crate::wait::{Changes, Look, retry, wait_until};
-use shoal_model::reach::Purpose;
+use shoal_model::messages::task_access::Purpose;
 use shoal_wire::v1::one_off::{CREATE_ONE_OFF, GET_ONE_OFF, OneOffSpec, REMOVE_ONE_OFF};
 use std::io::{IsTerminal as _, stderr, stdin, stdout};
 use std::time::Duration;
@@ -21,7 +21,8 @@ const LOOK_PERIOD: Duration = Duration::from_millis(100);
 /// After this time the user is told that the node is still getting the image.
 const QUIET_MAX: Duration = Duration::from_secs(2);
 
-/// How long the command waits for its task to be removed. The cluster goes on with that by itself.
+/// How long the command waits for its task to be removed. After that, the cluster finishes the
+/// removal in the background.
 const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(15);
 
 pub(crate) async fn run(client: &Client, args: &OneOffArgs) -> Result<()> {
@@ -96,8 +97,8 @@ async fn container(client: &Client, id: &str, service: &str) -> Result<String> {
     wait_until(Changes::every(LOOK_PERIOD), look).await
 }
 
-/// Returns when the task is gone. Without a `failure` it goes by itself, once its exit code is in
-/// the events.
+/// Returns when the task is gone. Without a `failure` it is removed automatically, once its exit
+/// code is in the events.
 async fn remove(client: &Client, id: &str, failure: Option<&CliError>) -> Result<()> {
     if failure.is_some() {
         client.v1(&REMOVE_ONE_OFF, &[id]).send().await?;

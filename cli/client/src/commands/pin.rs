@@ -1,9 +1,9 @@
-//! Has the daemon pin the image of a service to the one that the cluster or a registry has under
-//! the name now, so that all tasks run the same image.
+//! Asks the daemon to pin a service's image to the digest that its name currently resolves to, in
+//! the cluster or in a registry, so that all tasks run the same image.
 
 use crate::client::{AuthConfig, Client};
 use crate::error::{CliError, Result};
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
 use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::Platform;
 use shoal_wire::v1::image::{ImageQuery, PIN, PinnedImage};
@@ -54,8 +54,9 @@ async fn ask_old_daemon(
     let found = client.get(&["distribution", &name, "json"]).registry_auth(auth).json().await;
     found.map(|found| PinnedImage::new(&name, found)).map_err(|error| {
         CliError::Refused(format!(
-            "failed to pin image `{name}`: {error}\nTo go on without a digest, add --no-resolve-image, or \
-             for a stack --resolve-image never."
+            "failed to pin image `{name}`: {error}\n\
+             To continue without a digest, add --no-resolve-image, or for a stack --resolve-image \
+             never."
         ))
     })
 }

@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::error::{CliError, Result};
 use crate::render;
 use crate::wait::{Changes, Look, retry, wait_until};
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::docker::service::{Service, UpdateState};
 use shoal_wire::v1::placement::{
     DrainRequest, PLAN_DRAIN, PLAN_REBALANCE, REBALANCE, RebalanceRequest, WHAT_IF,
@@ -19,7 +19,7 @@ use std::time::Duration;
 /// The longest time between two polls during a rebalance. It is long because each poll may read all
 /// services, and the watch announces every step anyway.
 const LOOK_PERIOD: Duration = Duration::from_secs(2);
-const LEVEL: &str = "No task would be better off on another node.\n";
+const LEVEL: &str = "No task needs to move to another node.\n";
 
 pub(super) async fn rebalance(client: &Client, args: RebalanceArgs) -> Result<()> {
     let request = RebalanceRequest { services: args.services };

@@ -1,4 +1,4 @@
-//! `shoal access provider …`: the providers of OpenID Connect.
+//! `shoal access provider …`: the OpenID Connect providers.
 
 use crate::args::alert::TableArgs;
 use crate::args::provider::{AddArgs, ProviderCommand};
@@ -53,9 +53,9 @@ async fn add(client: &Client, args: AddArgs) -> Result<()> {
     let added = client.v1(&ADD_PROVIDER, &[]).body(&new).send().await?;
     added.warnings.iter().for_each(|warning| eprintln!("WARNING: {warning}"));
     if let Some(url) = added.redirect_url {
-        eprintln!("At the provider, allow the device flow, and this address for redirects: {url}");
+        eprintln!("At the provider, allow the device flow, and this redirect URL: {url}");
     }
-    eprintln!("Say who may log in with `shoal user add NAME --provider {}`.", new.name);
+    eprintln!("Specify who may log in with `shoal user add NAME --provider {}`.", new.name);
     print(&format!("{}\n", new.name))
 }
 

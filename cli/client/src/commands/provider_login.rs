@@ -1,5 +1,5 @@
-//! Gets a session through a provider of OpenID Connect: for a person by the device flow, and for a
-//! CI job by its token.
+//! Gets a session through an OpenID Connect provider: for a person by the device flow, and for a CI
+//! job by its token.
 
 use crate::args::user::ProviderLoginArgs;
 use crate::client::Client;
@@ -8,7 +8,7 @@ use crate::wait::retry;
 use hyper::Method;
 use serde::Deserialize;
 use shoal_http::{Payload, Proxies, Request, RequestError, Trust};
-use shoal_model::error::{chain, escaped};
+use shoal_model::primitives::error::{chain, escaped};
 use shoal_transport::login_text::{self, Link};
 use shoal_wire::v1::provider::{
     BEGIN_DEVICE_LOGIN, DevicePoll, JobToken, LOG_IN_JOB, LoginChoice, POLL_DEVICE_LOGIN,
@@ -39,7 +39,7 @@ pub(super) async fn session(
     // The audience comes from the pin that the connection is held to. If a cluster could choose it,
     // it could ask for a token that is good at another one.
     let pin = link.pin.as_deref().ok_or_else(|| {
-        CliError::refused("a job needs the whole address, as `shoal user add` prints it")
+        CliError::refused("a job needs the full address, as `shoal user add` prints it")
     })?;
     let job =
         JobToken { token: job_token(&login_text::audience(pin)).await?, user: args.user.clone() };
@@ -108,5 +108,5 @@ async fn from_github(
         shoal_http::successful(response, |_, body| String::from_utf8_lossy(body).into()).await?;
     let body = shoal_http::read_body(response, GITHUB_ANSWER_BYTES_MAX).await?;
     let answer = serde_json::from_slice::<Answer>(&body);
-    Ok(answer.map_err(|_| RequestError::Invalid("its answer has no token"))?.value)
+    Ok(answer.map_err(|_| RequestError::Invalid("its response has no token"))?.value)
 }

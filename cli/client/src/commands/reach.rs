@@ -8,7 +8,7 @@ use crate::commands::{copy, print, run};
 use crate::error::{CliError, Result};
 use crate::wait::{retry_for, within};
 use futures_util::future::join_all;
-use shoal_model::reach::Purpose;
+use shoal_model::messages::task_access::Purpose;
 use shoal_wire::v1::service::CHOOSE_TASK;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -246,11 +246,11 @@ mod tests {
     fn a_line_is_not_repeated_when_its_neighbour_or_its_numbers_change() {
         let mut reasons = Reasons::new();
         let printed = (1..=12).map(|count| {
-            let wait = if count < 6 { "starting" } else { "on probation" };
+            let wait = if count < 6 { "starting" } else { "being monitored" };
             let summary = format!("{count} tasks running\n{wait}\nno certificate");
             reasons.changes(Explanation { summary, tasks: Vec::new() })
         });
-        let expected = "2 tasks running\nstarting\nno certificate\non probation\n";
+        let expected = "2 tasks running\nstarting\nno certificate\nbeing monitored\n";
         assert_eq!(printed.collect::<String>(), expected);
     }
 

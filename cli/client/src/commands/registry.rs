@@ -9,7 +9,7 @@ use crate::json::text;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value, json};
-use shoal_model::reference::{Reference, registry_of_server};
+use shoal_model::image::reference::{Reference, registry_of_server};
 use std::ffi::OsStr;
 use std::io::{IsTerminal, Read, Write};
 use std::process::{Command, Stdio};

@@ -8,7 +8,7 @@ use crate::commands::{for_each, print};
 use crate::error::{CliError, Result};
 use crate::render::list::{self, ListStyle};
 use serde::de::DeserializeOwned;
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
 use shoal_wire::v1::Endpoint;
 use shoal_wire::v1::image::{DELETE_MANIFEST, ImageQuery, REFERRERS, REPOSITORIES, TAGS};
 

@@ -1,4 +1,5 @@
-//! `shoal requests`: the failed and very slow requests, their reasons, and the way to their logs.
+//! `shoal requests`: the failed and very slow requests, their reasons, and the commands that show
+//! their logs.
 
 use crate::args::GlobalFlags;
 use crate::args::requests::RequestsArgs;
@@ -18,7 +19,7 @@ use std::cmp::Reverse;
 const ROWS_MAX: usize = 50;
 /// Scanners make many rows with a status of 4xx, which must not push the failures off the screen.
 const REFUSED_ROWS_MAX: usize = 5;
-/// Any visitor can choose a path, and one long path would widen every row.
+/// Any client can choose a path, and one long path would widen every row.
 const TARGET_CHARS_MAX: usize = 60;
 
 /// A request, and its group.
@@ -52,21 +53,24 @@ pub(super) async fn requests(
     match (rows.first(), &query.id) {
         (None, Some(id)) => Err(CliError::Refused(format!(
             "request `{id}` not found: only failed and very slow requests are kept, for a week, \
-             and of a flood only some"
+             and during a burst only a sample"
         ))),
         (None, None) => print("No failed or very slow request was found.\n"),
         (Some(row), Some(_)) => print(&details(*row, &program)),
         (Some(first), None) => {
             let is_overview = is_grouped && query.status.is_none();
             let is_main = |row: &&Row<'_>| !is_overview || row.0.kind != FailureKind::Refused;
-            let room = ROWS_MAX.min(rows.iter().filter(is_main).count() + REFUSED_ROWS_MAX);
-            let (shown, rest) = rows.split_at(room.min(rows.len()));
+            let space = ROWS_MAX.min(rows.iter().filter(is_main).count() + REFUSED_ROWS_MAX);
+            let (shown, rest) = rows.split_at(space.min(rows.len()));
             print(&table(shown, is_grouped))?;
             if !rest.is_empty() {
                 eprintln!("… and {} more: use --status, --until or --format json", rest.len());
             }
             if found.left_out > 0 {
-                eprintln!("Requests of a flood that were only counted: {}", found.left_out);
+                eprintln!(
+                    "Requests during a burst that were counted but not stored: {}",
+                    found.left_out
+                );
             }
             if let Some(command) = log_command(*first, &program) {
                 eprintln!("\nThe log of the first row: {command}");
@@ -86,10 +90,11 @@ async fn fetch(
     if let Some(stack) = here.filter(|_| subjects.iter().all(|it| it.is_none())) {
         let own = RequestsQuery { stack: Some(stack.to_owned()), ..query.clone() };
         match client.v1(&FAILED_REQUESTS, &[]).query(&own).send().await {
-            // The folder's file may have been deployed under another name.
+            // The directory's file may have been deployed under another name.
             Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {}
             found => {
-                return found.inspect(|_| eprintln!("Stack {stack}, as this folder says"));
+                return found
+                    .inspect(|_| eprintln!("Stack {stack}, from this directory's project"));
             }
         }
     }
@@ -142,7 +147,7 @@ fn details((group, request): Row<'_>, program: &str) -> String {
     list::aligned(fields.map(|(name, value)| vec![name.to_owned(), value]).into(), 0)
 }
 
-/// The command that shows the logs around a failed request. It contains nothing that a visitor has
+/// The command that shows the logs around a failed request. It contains nothing that a client has
 /// chosen, so it is safe to paste.
 fn log_command((group, request): Row<'_>, program: &str) -> Option<String> {
     let span = request.log.as_ref()?;

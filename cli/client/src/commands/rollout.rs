@@ -165,7 +165,7 @@ pub(super) async fn run_now(client: &Client, service: &str, detach: bool) -> Res
         );
         return Ok(());
     }
-    eprintln!("Run {number} of `{service}` is starting. Waiting for its end.");
+    eprintln!("Run {number} of `{service}` is starting. Waiting for it to finish.");
     until_interrupted(async {
         let changes = Changes::watch(client, "service,task", Some(service)).await;
         wait_until(changes, async || {

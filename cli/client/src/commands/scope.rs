@@ -1,7 +1,7 @@
 //! Whether a command is about the cluster, so that any manager may answer it, or about one machine.
 //!
-//! A new command does not compile until it is sorted in here, unless all of its group are of one
-//! kind.
+//! A new command does not compile until it is classified here, unless all commands of its group
+//! have the same scope.
 
 use crate::args::Command;
 use crate::args::cluster::NodeCommand;

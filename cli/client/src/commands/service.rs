@@ -384,9 +384,10 @@ async fn update(client: &Client, args: UpdateArgs) -> Result<()> {
     if let Some(percent) = args.canary.filter(|_| !args.flags.quiet) {
         let name = &args.service;
         eprintln!(
-            "The canary gets {percent}% of the requests. Compare the versions with `shoal svc ps {name}`,\n\
+            "The canary gets {percent}% of the requests. Compare the versions with `shoal svc ps \
+             {name}`,\n\
              then use `shoal svc rollout promote {name}` or `shoal svc rollout abort {name}`.\n\
-             `shoal svc explain {name}` says what its requests decide by themselves."
+             `shoal svc explain {name}` shows the result of the automatic release analysis."
         );
     }
     Ok(())

@@ -83,13 +83,13 @@ impl CopyWait {
         Self { announce_after: (!quiet).then_some(COPY_IDLE_MAX), ..Self::new(quiet) }
     }
 
-    /// Whether the wait ends with this answer. If it ends without a copy, this calls `make_room`
+    /// Whether the wait ends with this answer. If it ends without a copy, this calls `make_space`
     /// and prints a warning.
     pub(super) fn is_over(
         &mut self,
         service: &str,
         copy: SecondCopy,
-        make_room: impl FnOnce(),
+        make_space: impl FnOnce(),
     ) -> bool {
         let is_impossible =
             matches!(copy, SecondCopy::Missing { progress: CopyProgress::Impossible, .. });
@@ -108,8 +108,8 @@ impl CopyWait {
                 let why = if is_impossible {
                     "no other manager of its architecture is up"
                 } else {
-                    "no manager has finished a copy (a manager takes none while its disk is more \
-                     than 75% full, or what its `image-disk-marks` says)"
+                    "no manager has finished a copy (a manager accepts no copies while its disk \
+                     is more than 75% full, or above the limit in its `image-disk-marks`)"
                 };
                 format!(
                     "only node `{holder}` has the image of service `{service}`, because {why}. \
@@ -120,7 +120,7 @@ impl CopyWait {
         };
         let is_late = self.active.elapsed() > COPY_IDLE_MAX || self.began.elapsed() > COPY_WAIT_MAX;
         if is_impossible || is_late {
-            make_room();
+            make_space();
             eprintln!("WARNING: {warning}");
         }
         is_impossible || is_late

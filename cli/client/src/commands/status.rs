@@ -8,7 +8,7 @@ use crate::error::{CliError, Result};
 use crate::render::human;
 use crate::render::template::Format;
 use shoal_model::Timestamp;
-use shoal_model::quote::with_quote;
+use shoal_model::primitives::quote::with_quote;
 use shoal_wire::v1::status::{
     Condition, Count, Problem, STATUS, Scope, Severity, Status, StatusHealth, SubjectKind,
 };
@@ -71,10 +71,12 @@ fn screen(status: &Status, shown_max: usize, now: Timestamp) -> String {
     match status.problems.len() {
         0 if status.stale => {}
         0 if is_short(&status.nodes) => {
-            text += "No trouble is confirmed, but not all nodes answer: see `shoal node ls`.\n";
+            text +=
+                "No problem is confirmed, but not all nodes are reachable: see `shoal node ls`.\n";
         }
         0 if is_short(&status.replicas) => {
-            text += "No trouble is confirmed, but not all replicas serve: see `shoal svc ls`.\n";
+            text +=
+                "No problem is confirmed, but not all replicas are ready: see `shoal svc ls`.\n";
         }
         0 => text += "Nothing is wrong.\n",
         all if all > shown_max => {
@@ -98,7 +100,10 @@ fn summary(status: &Status) -> String {
             vec![("Machine", machine), containers]
         }
         Scope::Cluster if status.stale => vec![
-            ("Leader", "none; other problems below are what this manager knew last".to_owned()),
+            (
+                "Leader",
+                "none; other problems below are from this manager's last known state".to_owned(),
+            ),
             ("Nodes", "unknown without a leader".to_owned()),
             ("Services", "unknown without a leader".to_owned()),
         ],
@@ -126,8 +131,8 @@ fn problems(all: &[Problem]) -> Option<String> {
     (!parts.is_empty()).then(|| parts.join(", "))
 }
 
-/// A service can have all its replicas and still fail its visitors, so `complete` is said only if
-/// nothing speaks against it.
+/// A service can have all its replicas and still fail requests, so `complete` is shown only if no
+/// condition suggests otherwise.
 fn services(status: &Status) -> String {
     let replicas = of(&status.replicas);
     let grave = || status.conditions.iter().filter(|it| it.severity > Severity::Notice);
@@ -157,7 +162,9 @@ fn entry(
     shown_max: usize,
     now: Timestamp,
 ) -> Option<String> {
-    let line = |condition: &Condition| with_quote(&condition.reason, &condition.quote);
+    let line = |condition: &Condition| {
+        format!("{} [{}]", with_quote(&condition.reason, &condition.quote), condition.kind)
+    };
     let cause = *conditions.get(&problem.cause)?;
     let mut details = Vec::new();
     // The meaning of a notice calls it harmless, which graver effects belie.
@@ -189,7 +196,7 @@ mod tests {
             let status = Status { replicas: Count { ready, total: 5 }, ..Status::default() };
             screen(&status, 1, Timestamp(0))
         };
-        assert!(says(4).contains("not all replicas serve"));
+        assert!(says(4).contains("not all replicas are ready"));
         assert!(says(5).contains("Nothing is wrong"));
     }
 
@@ -219,6 +226,7 @@ mod tests {
         let condition = Condition {
             severity: Severity::Warning,
             since: Timestamp(0).rfc3339(),
+            kind: "node_down".to_owned(),
             reason: "node `a\x1b[2J` is down".to_owned(),
             meaning: "Its tasks move.".to_owned(),
             command: "shoal node ps a".to_owned(),
@@ -238,7 +246,7 @@ mod tests {
              Leader:    m\n\
              Nodes:     1 of 2 up, with 1 of 1 managers\n\
              Services:  0 of 0 complete, with 0 of 0 replicas\n\n\
-             WARNING   node `a [2J` is down\n          Its tasks move.\n          \
+             WARNING   node `a [2J` is down [node_down]\n          Its tasks move.\n          \
              Began 3 minutes ago. Next step: shoal node ps a\n\n\
              `shoal status --all` shows 2 more.\n"
         );

@@ -125,7 +125,7 @@ fn info_text(info: &Info) -> String {
             " Last Backup",
             swarm.last_backup.as_deref().map(crate::render::volumes::local).unwrap_or_default(),
         ),
-        (" Last Rehearsal", swarm.last_rehearsal.as_deref().map(with_age).unwrap_or_default()),
+        (" Last Restore Test", swarm.last_rehearsal.as_deref().map(with_age).unwrap_or_default()),
         (" Node Address", swarm.node_addr.clone()),
         ("Runtimes", runtimes.join(" ")),
         ("Default Runtime", info.default_runtime.clone()),

@@ -1,4 +1,4 @@
-//! The list and the question of `shoal swarm update --traefik-labels`.
+//! The route list and the confirmation prompt of `shoal swarm update --traefik-labels`.
 
 use crate::args::cluster::TraefikFlags;
 use crate::client::Client;
@@ -6,7 +6,7 @@ use crate::commands::{print, prune};
 use crate::error::{CliError, Result};
 use crate::render::list;
 use crate::spec::settings::set;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::docker::settings::ClusterSettings;
 use shoal_wire::v1::route::{LabelRoute, PLAN_LABEL_ROUTES};
 
@@ -39,7 +39,7 @@ pub(super) async fn review(
     print(&format!("{}{}\n", render(&shown.routes), shown.warnings.join("\n")))?;
     if !force {
         if !prune::confirm()? {
-            let text = "nothing was changed: answer `y`, or use `--force` in a script";
+            let text = "nothing was changed: answer `y`, or use `--yes` in a script";
             return Err(CliError::Refused(text.to_owned()));
         }
         if plan().await? != shown {

@@ -39,7 +39,10 @@ pub(crate) async fn usage(client: &Client, args: UsageArgs) -> Result<()> {
         let text = if history.silent_nodes.is_empty() {
             format!("no usage{whose} was recorded in that time: try an earlier `--since`")
         } else {
-            format!("no usage{whose} is known: a node keeps its own, so try again when it answers")
+            format!(
+                "no usage{whose} is known: each node stores its own history, so try again when \
+                 the node is reachable"
+            )
         };
         return Err(CliError::refused(&text));
     }

@@ -31,7 +31,8 @@ pub(super) async fn dispatch(client: &Client, command: UserCommand) -> Result<()
         UserCommand::Revoke { name, grant: GrantArgs { role, stacks, hosts, ports } } => {
             let revocation = Revocation { role, stacks, hosts, ports };
             if revocation == Revocation::default() {
-                let text = "say what to revoke: add `--role`, `--stack`, `--hostname` or `--port`";
+                let text =
+                    "specify what to revoke: add `--role`, `--stack`, `--hostname` or `--port`";
                 return Err(CliError::Usage(text.to_owned()));
             }
             let was_admin = is_admin(client, &name).await;
@@ -116,8 +117,9 @@ fn has_admin_role(identity: &Identity) -> bool {
 
 fn warn_of_what_stays(admin: &str) {
     eprintln!(
-        "WARNING: what `{admin}` has made as an admin stays: users, tokens, grants, providers, and \
-         logins from invitations that were used. `shoal audit --user {admin}` shows what it did."
+        "WARNING: what `{admin}` created as an admin remains valid: users, tokens, grants, \
+         providers, and logins from invitations that were used. `shoal audit --user {admin}` \
+         shows what it did."
     );
 }
 
@@ -139,7 +141,7 @@ async fn stacks_being_deployed(client: &Client, author: &str) -> Vec<String> {
 fn warn_of_deployments(author: &str, was_admin: bool, stacks: &[String]) {
     for stack in stacks {
         let outlook = if was_admin {
-            format!("It goes on, unless you stop it with `shoal stack abort {stack}`.")
+            format!("It continues, unless you stop it with `shoal stack abort {stack}`.")
         } else {
             format!(
                 "Services that still wait in it will not get the new version. \
@@ -247,9 +249,10 @@ pub(super) async fn warn_of_old_logins(client: &Client) {
     }
     if !names.is_empty() {
         eprintln!(
-            "WARNING: users, tokens and grants are as they were in the restored state, so whatever was \
-             removed since then works again: {}\nCheck `shoal user ls` and `shoal token ls`. `shoal \
-             access close` keeps everybody out meanwhile.",
+            "WARNING: users, tokens and grants are as they were in the restored state, so \
+             whatever was removed since then works again: {}\n\
+             Check `shoal user ls` and `shoal token ls`. `shoal access close` blocks all logins \
+             in the meantime.",
             names.join(", ")
         );
     }

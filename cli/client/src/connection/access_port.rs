@@ -22,7 +22,7 @@ pub(crate) const TOKEN_VARIABLE: &str = "SHOAL_TOKEN";
 /// How a client recognises an access port, and logs in there.
 #[derive(Clone)]
 pub(crate) enum PortAccess {
-    /// Without a login, at a name for which this computer's own authorities vouch.
+    /// Without a login, at a host name whose certificate this computer's own CAs verify.
     Public,
     /// The port is recognised by this pin. The client logs in with the endpoint's certificate, if
     /// there is one.
@@ -67,8 +67,8 @@ impl PortAccess {
 
 fn malformed() -> CliError {
     CliError::Refused(format!(
-        "this is not a whole token: `{TOKEN_VARIABLE}` takes the line that `shoal token create` has \
-         printed, which begins with `shoal_`"
+        "this is not a complete token: `{TOKEN_VARIABLE}` takes the line that `shoal token \
+         create` has printed, which begins with `shoal_`"
     ))
 }
 

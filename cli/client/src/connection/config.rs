@@ -3,7 +3,7 @@
 use crate::error::{CliError, Result};
 use serde_json::{Map, Value};
 use shoal_atomic_file::Durability;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
@@ -12,12 +12,12 @@ pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// The folder of the settings. The first call decides; `given` is the flag `--config`.
+/// The configuration directory. The first call decides; `given` is the flag `--config`.
 pub(crate) fn choose_dir(given: Option<&Path>) -> &'static Path {
     static DIR: OnceLock<PathBuf> = OnceLock::new();
     DIR.get_or_init(|| {
         let named = given.map(PathBuf::from).or(variable("DOCKER_CONFIG").map(PathBuf::from));
-        // Never the working directory: its files may be a stranger's, and settings name programs to
+        // Never the working directory: its files are untrusted, and the settings name programs to
         // run.
         let home = || PathBuf::from(variable("HOME").unwrap_or_else(|| "/".to_owned()));
         named.unwrap_or_else(|| home().join(".docker"))
@@ -37,7 +37,7 @@ pub(crate) fn setting(key: &str) -> &'static Value {
     })[key]
 }
 
-/// Replaces a file, and makes its folder if need be. Only the owner can read it.
+/// Replaces a file, and makes its directory if need be. Only the owner can read it.
 pub(crate) fn write_private(path: &Path, bytes: &[u8]) -> Result<()> {
     std::fs::create_dir_all(path.parent().unwrap_or(path))
         .and_then(|()| shoal_atomic_file::replace(path, bytes, 0o600, Durability::Synced))

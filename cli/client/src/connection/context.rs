@@ -138,7 +138,7 @@ impl Context {
     }
 }
 
-/// The folder of one part of a context: `meta` or `tls`.
+/// The directory of one part of a context: `meta` or `tls`.
 pub(crate) fn dir(part: &str, name: &str) -> PathBuf {
     config::dir().join(format!("contexts/{part}/{}", hex::encode(Sha256::digest(name))))
 }
@@ -182,7 +182,7 @@ fn token_file(name: &str) -> PathBuf {
     dir("meta", name).join("token")
 }
 
-/// The folder that Docker's client takes as `DOCKER_CERT_PATH`.
+/// The directory that Docker's client takes as `DOCKER_CERT_PATH`.
 pub(crate) fn certificates(name: &str) -> PathBuf {
     dir("tls", name).join("docker")
 }

@@ -20,7 +20,7 @@ use hyper::client::conn::http1::SendRequest;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Request, Response, Uri};
 use shoal_model::access::port::SERVER_NAME;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_transport::login_text::Link;
 use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
 use std::io;
@@ -146,8 +146,8 @@ impl Dialer {
     fn at_port(host: &str, login: PortLogin) -> Result<Self> {
         let Some(Link { authority, .. }) = Link::parse(host) else {
             return Err(CliError::Usage(format!(
-                "a login is for a cluster's access port, and `{host}` is none: set SHOAL_HOST to \
-                 tcp://HOST:PORT, or unset {TOKEN_VARIABLE}"
+                "a login is for a cluster's access port, and `{host}` is not one: set SHOAL_HOST \
+                 to tcp://HOST:PORT, or unset {TOKEN_VARIABLE}"
             )));
         };
         Ok(Self::by(format!("tcp://{authority}"), Transport::Port { authority, login }))

@@ -1,12 +1,12 @@
 //! How `ssh` is run: all calls for one machine share a login, and no session outlives this process.
 //!
-//! The login is OpenSSH's control master. It ends by itself a little after its last use, so
-//! commands in a row share it too. See docs/reference/client.md.
+//! The login is OpenSSH's control master. It exits shortly after its last use, so consecutive
+//! commands share it too. See docs/reference/client.md.
 
 use super::config;
 use nix::sys::signal::{SigSet, Signal};
 use sha2::{Digest as _, Sha256};
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use std::ffi::OsStr;
 use std::fs::{File, TryLockError};
 use std::io;
@@ -157,7 +157,7 @@ impl Tethered {
         Ok(process)
     }
 
-    /// Until it is [tied](Self::tie), the process is left to end by itself.
+    /// Until it is [tied](Self::tie), the process is not killed, and exits on its own.
     pub(super) fn spawn_loose(mut command: Command) -> io::Result<Self> {
         // Ctrl-C reaches all processes of the terminal, but `run` needs its connection to pass the
         // signal on.

@@ -18,7 +18,7 @@ use hyper::body::{Body as _, Bytes, Incoming};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, Response, StatusCode};
 use parking_lot::Mutex;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_wire::docker::node::Node;
 use shoal_wire::v1::limit::Limit;
 use std::collections::{BTreeMap, HashMap};
@@ -126,7 +126,9 @@ impl Managers {
         self.hear(&manager, !is_trouble(&answer));
         answer.map_err(|error| match error {
             CliError::Protocol(cause) => CliError::Protocol(format!(
-                "{cause}\nThe connection to {} broke. The change may have been made: look before you repeat it.",
+                "{cause}\n\
+                 The connection to {} broke. The change may have been made: check before you \
+                 repeat it.",
                 manager.host
             )),
             other => other,
@@ -214,21 +216,22 @@ impl Managers {
         let Entry { name, host, .. } = other?;
         if self.home.is_access_port() {
             return Some(format!(
-                "This is about one machine, so no other is asked. `shoal context update {} --docker \
-                 host={host}` moves the context to another manager.",
+                "This command applies to one machine, so no other manager is tried. `shoal \
+                 context update {} --docker host={host}` moves the context to another manager.",
                 self.context
             ))
             .filter(|_| self.context != super::context::DEFAULT);
         }
         Some(format!(
-            "This is about one machine, so no other is asked. `--host {host}` asks `{name}`, and \
-             `shoal context update {} --docker host={host}` moves the context there.",
+            "This command applies to one machine, so no other manager is tried. `--host {host}` \
+             asks `{name}`, and `shoal context update {} --docker host={host}` moves the context \
+             there.",
             self.context
         ))
     }
 
-    /// Adds [the way out](Self::way_out) to an error that says that the context's own machine was
-    /// not reached.
+    /// Adds [the suggested fix](Self::way_out) to an error that says that the context's own machine
+    /// was not reached.
     fn explain(&self, mut error: CliError) -> CliError {
         if let (
             CliError::Connect { cause, .. } | CliError::WrongServer { cause, .. },
@@ -372,7 +375,8 @@ impl Managers {
             let why =
                 failures.get(&0).map_or_else(|| "it does not answer in time".to_owned(), reason);
             let first = roster.name_of(&candidates[0].host);
-            // What `ssh` says of a changed host key is long, and ends with its verdict.
+            // The message of `ssh` about a changed host key is long, and its last line has the
+            // result.
             let lines = Vec::from_iter(why.lines());
             let why = lines[lines.len().saturating_sub(REASON_LINES_MAX)..].join("\n");
             let second = roster.name_of(&manager.host);
@@ -452,8 +456,10 @@ impl Managers {
             return Unanswered(text + "\nAn admin can check the port with `shoal access show`.");
         }
         Unanswered(
-            text + "\nIf a machine runs, try `ssh` to it by hand. Only the context's own may ask about a host \
-                    key or for a passphrase: for the others, `ssh` must know the host, and have the key in an agent."
+            text + "\n\
+                 If a machine is running, try to `ssh` to it manually. Only the context's own \
+                 host may prompt for a host key or a passphrase: for the others, `ssh` must know \
+                 the host, and have the key in an agent."
                 + IF_IT_IS_DEAD,
         )
     }

@@ -15,7 +15,7 @@ use h2::{RecvStream, SendStream};
 use hyper::body::Bytes;
 use hyper::header::HeaderValue;
 use hyper::{Method, Request, Response, StatusCode, Uri};
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
@@ -254,7 +254,8 @@ impl AsyncRead for Reader {
                         return Poll::Ready(Ok(()));
                     };
                     *unread = chunk.map_err(lost)?;
-                    // It fails only on a stream that has ended, which needs no more room.
+                    // It fails only on a stream that has ended, which needs no more flow-control
+                    // capacity.
                     drop(stream.flow_control().release_capacity(unread.len()));
                 }
                 ResponseState::Unreached(cause) => {
@@ -305,8 +306,8 @@ impl AsyncWrite for Writer {
         }
         stream.reserve_capacity(bytes.len());
         while stream.capacity() == 0 {
-            let room = ready!(stream.poll_capacity(cx));
-            room.unwrap_or_else(|| Err(h2::Reason::STREAM_CLOSED.into())).map_err(lost)?;
+            let space = ready!(stream.poll_capacity(cx));
+            space.unwrap_or_else(|| Err(h2::Reason::STREAM_CLOSED.into())).map_err(lost)?;
         }
         let count = stream.capacity().min(bytes.len());
         stream.send_data(Bytes::copy_from_slice(&bytes[..count]), false).map_err(lost)?;

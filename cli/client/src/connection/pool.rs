@@ -12,7 +12,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_wire::v1::limit::Limit;
 use std::error::Error as _;
 use std::io;

@@ -14,7 +14,7 @@ use http_body_util::{BodyExt as _, Limited};
 use hyper::header::{HOST, HeaderValue};
 use hyper::{Request, Uri};
 use serde::de::DeserializeOwned;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_wire::docker::node::Node;
 use shoal_wire::docker::system::SwarmInfo;
 use shoal_wire::v1::port::AccessPort;
@@ -69,10 +69,12 @@ pub(super) async fn probe(
     let info = match info {
         Ok(Some(info)) => info.swarm,
         Ok(None) if is_alone => return AttemptOutcome::Fallback(None),
-        Ok(None) => return AttemptOutcome::Failed(CliError::refused("it does not say what it is")),
+        Ok(None) => {
+            return AttemptOutcome::Failed(CliError::refused("it does not identify itself"));
+        }
         Err(error) => return AttemptOutcome::Failed(error),
     };
-    match roster.judge(&info) {
+    match roster.evaluate(&info) {
         ManagerFitness::Fit => {
             let listed = tokio::time::timeout(LIST_WAIT_MAX, list).await;
             let managers = listed.ok().and_then(Result::ok).flatten();
@@ -103,7 +105,7 @@ pub(super) async fn cluster_id(dialer: &Dialer) -> Option<String> {
     info.swarm.cluster.map(|cluster| cluster.id).filter(|id| !id.is_empty())
 }
 
-/// Why the daemon at `host` is not used, and the way out.
+/// Why the daemon at `host` is not used, and what to do about it.
 pub(super) fn stranger(host: &str, context: &str) -> String {
     format!(
         "the daemon at {host} is a manager of another cluster than this context's. If you mean that \

@@ -1,5 +1,5 @@
-//! Asks several machines so that a silent one costs little time, and a healthy first one costs the
-//! others nothing.
+//! Queries several machines with staggered starts, so that an unreachable one costs little time,
+//! and the others are not contacted if the first is healthy.
 
 use crate::error::CliError;
 use futures_util::future::BoxFuture;
@@ -37,7 +37,7 @@ pub(super) async fn race<T: Send + 'static>(
 ) -> Race<T> {
     let mut waiting = VecDeque::new();
     for (index, attempt) in attempts.into_iter().enumerate() {
-        waiting.push_back(attempt.map(move |verdict| (index, verdict)).boxed());
+        waiting.push_back(attempt.map(move |outcome| (index, outcome)).boxed());
     }
     let mut running = FuturesUnordered::new();
     running.extend(waiting.pop_front());
@@ -75,18 +75,18 @@ mod tests {
 
     const NEVER: u64 = 3_600_000;
 
-    /// Each attempt is a letter for its verdict, and the milliseconds that it takes. Returns the
+    /// Each attempt is a letter for its outcome, and the milliseconds that it takes. Returns the
     /// winner and the time.
     async fn run(attempts: &[(char, u64)]) -> (Option<usize>, u128) {
         let attempt = |&(letter, millis): &(char, u64)| {
-            let verdict = match letter {
+            let outcome = match letter {
                 'g' => AttemptOutcome::Good(()),
                 'f' => AttemptOutcome::Fallback(()),
                 _ => AttemptOutcome::Failed(CliError::refused("no")),
             };
             async move {
                 tokio::time::sleep(Duration::from_millis(millis)).await;
-                verdict
+                outcome
             }
             .boxed()
         };

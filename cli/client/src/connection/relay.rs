@@ -214,7 +214,7 @@ impl Remote {
         match answer {
             Ok(Answer::Noise(line)) => {
                 let rule =
-                    "logging in prints a text, but only commands may write to standard output";
+                    "the login shell prints text, but only commands may write to standard output";
                 Err(Failure::new(format!("{rule}: {line}"), LOGIN_PAUSE))
             }
             Ok(answer) => process.tie().map(|()| (answer, stream, process)).map_err(unstarted),

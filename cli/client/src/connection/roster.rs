@@ -8,7 +8,7 @@ use super::context::{self, Context};
 use crate::destination::Destination;
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::Durability;
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use shoal_transport::login_text::Link;
 use shoal_wire::docker::node::{Node, NodeRole};
 use shoal_wire::docker::system::SwarmInfo;
@@ -118,7 +118,7 @@ impl Roster {
         }
     }
 
-    pub(crate) fn judge(&self, info: &SwarmInfo) -> ManagerFitness {
+    pub(crate) fn evaluate(&self, info: &SwarmInfo) -> ManagerFitness {
         let is_new = self.cluster_id.is_empty();
         // Without a leader a manager does not name its cluster, but no other cluster has a node of
         // that id.
@@ -231,12 +231,12 @@ mod tests {
     #[test]
     fn only_a_manager_of_the_same_cluster_will_do() {
         let roster = learnt("ssh://admin@a", &LABELS);
-        assert_eq!(roster.judge(&info("new", Some("ours"))), ManagerFitness::Fit);
-        assert_eq!(roster.judge(&info("b", Some("theirs"))), ManagerFitness::Stranger);
-        assert_eq!(roster.judge(&info("b", None)), ManagerFitness::Leaderless);
-        assert_eq!(roster.judge(&info("new", None)), ManagerFitness::Stranger);
+        assert_eq!(roster.evaluate(&info("new", Some("ours"))), ManagerFitness::Fit);
+        assert_eq!(roster.evaluate(&info("b", Some("theirs"))), ManagerFitness::Stranger);
+        assert_eq!(roster.evaluate(&info("b", None)), ManagerFitness::Leaderless);
+        assert_eq!(roster.evaluate(&info("new", None)), ManagerFitness::Stranger);
         let demoted = SwarmInfo { control_available: false, ..info("a", None) };
-        assert!(matches!(roster.judge(&demoted), ManagerFitness::NoManager(_)));
+        assert!(matches!(roster.evaluate(&demoted), ManagerFitness::NoManager(_)));
     }
 
     fn learnt(host: &str, labels: &[(&str, &str)]) -> Roster {

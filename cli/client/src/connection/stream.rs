@@ -1,4 +1,4 @@
-//! What every way to a daemon gives: bytes in both directions.
+//! The bidirectional byte stream that every transport to a daemon provides.
 
 use std::error::Error;
 use std::io;

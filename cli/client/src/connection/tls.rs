@@ -15,7 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The usual names of the authority, the client's certificate and its key.
+/// The usual file names of the CA certificate, the client's certificate and its key.
 pub(crate) const FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
 
 #[derive(Default)]

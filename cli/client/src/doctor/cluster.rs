@@ -1,4 +1,4 @@
-//! Judges what a manager says about its cluster. Pure.
+//! Evaluates what a manager reports about its cluster. Does no I/O.
 
 use super::report::{Check, Finding, Status, quoted};
 use crate::local_time;
@@ -78,8 +78,10 @@ pub(super) fn programs(nodes: &[Node], needs: Needs) -> Vec<Finding> {
             )
         })
     });
-    Check::Programs
-        .ok_unless(lacks.collect(), "no node lacks a program for the cluster's backups and copies")
+    Check::Programs.ok_unless(
+        lacks.collect(),
+        "every node has the programs that the cluster's backups and copies need",
+    )
 }
 
 pub(super) fn versions(nodes: &[Node]) -> Finding {
@@ -129,11 +131,13 @@ fn root_validity(end: Timestamp, now: Timestamp) -> Finding {
     let date = local_time::absolute(end);
     let fix = "replace it with `shoal swarm ca --rotate`";
     if end <= now {
-        Check::Certificates.error(format!("the cluster's root expired on {date}"), fix)
+        Check::Certificates
+            .error(format!("the cluster's root CA certificate expired on {date}"), fix)
     } else if end.since(now) < ROOT_NOTICE {
-        Check::Certificates.warning(format!("the cluster's root expires on {date}"), fix)
+        Check::Certificates
+            .warning(format!("the cluster's root CA certificate expires on {date}"), fix)
     } else {
-        Check::Certificates.ok(format!("the cluster's root is valid until {date}"))
+        Check::Certificates.ok(format!("the cluster's root CA certificate is valid until {date}"))
     }
 }
 

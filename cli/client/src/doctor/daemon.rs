@@ -48,7 +48,7 @@ pub(super) fn silent(error: &CliError, machine: Option<&Examination>) -> Finding
             Check::Daemon.error(text(error), "see the addresses with `shoal context ls`")
         }
         (CliError::Denied { .. }, _) => {
-            Check::Daemon.skipped("only root and the group of its socket may ask the daemon")
+            Check::Daemon.skipped("only root and the group of its socket may use the daemon")
         }
         _ => Check::Daemon.error(
             format!("the daemon does not answer: {}", text(error)),

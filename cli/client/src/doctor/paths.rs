@@ -6,7 +6,8 @@ use shoal_wire::docker::node::NodeState;
 use shoal_wire::v1::mesh::{MeshCheck, NodeCheck, Peer, PeerPath};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Judges the paths between the nodes that are ready. The others have a finding of their own.
+/// Checks the network paths between the nodes that are ready. The others have a finding of their
+/// own.
 pub(super) fn paths(check: &MeshCheck) -> Vec<Finding> {
     let is_ready = |node: &&NodeCheck| node.state == NodeState::Ready.as_str();
     let ready: Vec<_> = check.nodes.iter().filter(is_ready).collect();
@@ -20,7 +21,7 @@ pub(super) fn paths(check: &MeshCheck) -> Vec<Finding> {
         let name = &node.name;
         let peers = names(&others);
         let message =
-            format!("traffic between `{name}` and {peers} takes a detour by another node");
+            format!("traffic between `{name}` and {peers} is relayed through another node");
         found.push(Check::Paths.warning(message, open_ports(node, &others)));
     }
     if found.iter().all(|finding| finding.check != Check::Paths) {
@@ -40,14 +41,17 @@ fn of_node(node: &NodeCheck) -> Vec<Finding> {
     let name = &node.name;
     if let Some(error) = &node.error {
         return vec![Check::Paths.error(
-            format!("`{name}` gives no report, and so no logs or images either: {error}"),
+            format!("`{name}` sent no report, so its logs and images are unavailable too: {error}"),
             format!("allow UDP 2378 (or its `bulk-port`) from the other nodes to `{name}`"),
         )];
     }
     let taken = node.taken_ports.iter().map(|port| {
         Check::Ports.error(
-            format!("the published port {port} does not work on `{name}`: a program there has it"),
-            "stop that program, which `ss -ltunp` shows, or publish another port",
+            format!(
+                "the published port {port} does not work on `{name}`: another process there is \
+                 using it"
+            ),
+            "stop that process, which `ss -ltunp` shows, or publish another port",
         )
     });
     let (_, is_late) = applied(node);

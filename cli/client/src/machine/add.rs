@@ -15,7 +15,7 @@ use crate::error::{CliError, Result};
 use crate::volume_programs::Needs;
 use crate::wait::{Changes, Look, wait_until, within};
 use futures_util::{StreamExt as _, stream};
-use shoal_model::node::FULL_MESH_LABEL;
+use shoal_model::cluster::node::FULL_MESH_LABEL;
 use shoal_wire::docker::node::{Node, NodeRole};
 use shoal_wire::docker::swarm::JoinRequest;
 use shoal_wire::docker::value::Sensitive;

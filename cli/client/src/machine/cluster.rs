@@ -1,4 +1,4 @@
-//! The cluster that the user's context names, and the way from its nodes to their machines.
+//! The cluster that the user's context names, and how to reach the machine of each node.
 
 use super::progress::{LOOK_MAX, failure, say};
 use super::remote::{LOCKED, Machine};
@@ -12,7 +12,7 @@ use crate::error::{CliError, Result};
 use crate::membership::membership;
 use crate::wait::{self, within};
 use shoal_model::NodeId;
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use shoal_wire::docker::node::{Node, NodeSpec, Reachability};
 use shoal_wire::docker::swarm::UnlockKey;
 use shoal_wire::v1::ingress::{INGRESS, IngressStanding};
@@ -110,9 +110,10 @@ impl Cluster {
         self.retry(async || change(&self.client, id, &differs).await).await.map(drop)
     }
 
-    /// Takes the node out of service, and waits until its proxy may stop. It returns by itself when
-    /// its daemon has restarted, and also if nothing happens for some minutes.
-    pub(super) async fn leave_entrance(&self, node: &Node) -> Result<()> {
+    /// Takes the node out of service, and waits until its proxy may stop. The node returns to
+    /// service automatically when its daemon has restarted, and also if nothing happens for some
+    /// minutes.
+    pub(super) async fn leave_ingress(&self, node: &Node) -> Result<()> {
         let tell = |text: &str| say(&name(node), text);
         unless_too_old(departure::leave(&self.client, &node.id, None, tell).await.map(drop))
     }

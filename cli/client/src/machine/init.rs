@@ -103,9 +103,12 @@ impl Plan<'_> {
             return Ok(());
         }
         Err(CliError::Refused(format!(
-            "no cluster was created: the context `{context}` leads to one that has other managers ({})\n\
-             To bring the machine back into it, run `shoal --context {context} machine replace NODE {destination}`.\n\
-             For a new, empty cluster, choose another context with --name, or first run `shoal context rm --force {context}`.",
+            "no cluster was created: the context `{context}` points to a cluster that has other \
+             managers ({})\n\
+             To bring the machine back into it, run `shoal --context {context} machine replace \
+             NODE {destination}`.\n\
+             For a new, empty cluster, choose another context with --name, or first run `shoal \
+             context rm --force {context}`.",
             others.join(", ")
         )))
     }

@@ -2,7 +2,7 @@
 
 use crate::error::{CliError, Result};
 use crate::wait::{Changes, Look, wait_until, within};
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use std::time::Duration;
 use tokio::time::Instant;
 

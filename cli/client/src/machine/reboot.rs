@@ -70,7 +70,9 @@ async fn plan(cluster: &Cluster, nodes: &[String]) -> Result<()> {
 async fn announce_absences(cluster: &Cluster, node: &Node) {
     let lines = match what_if(cluster, node).await {
         Ok(loss) => node_loss::during_reboot(&loss),
-        Err(error) => vec![format!("can't tell which services will be away: {}", describe(&error))],
+        Err(error) => {
+            vec![format!("can't tell which services will be unavailable: {}", describe(&error))]
+        }
     };
     lines.iter().for_each(|line| say(&name(node), line));
 }
@@ -97,7 +99,7 @@ async fn await_replica_groups(cluster: &Cluster, node: &Node, force: bool) -> Re
         return Ok(());
     }
     let mut told = None;
-    let verdict = wait_for("the replica groups", RECOVERY_MAX, async || {
+    let outcome = wait_for("the replica groups", RECOVERY_MAX, async || {
         let groups = what_if(cluster, node).await?.replica_groups;
         let worst = groups.into_iter().filter_map(|it| Some((it.lasting, it.obstacle?))).max();
         match worst {
@@ -111,7 +113,7 @@ async fn await_replica_groups(cluster: &Cluster, node: &Node, force: bool) -> Re
             }
         }
     });
-    verdict.await?
+    outcome.await?
 }
 
 async fn reboot_one(
@@ -124,7 +126,7 @@ async fn reboot_one(
     announce_absences(cluster, node).await;
     let key = cluster.unlock_key(node).await?;
     let had_failed = cluster.has_failed_proxy(node).await;
-    cluster.leave_entrance(node).await?;
+    cluster.leave_ingress(node).await?;
     // Read the boot id again now. The machine may have rebooted since the login, and that must not
     // be taken for the reboot that is ordered here.
     let old_boot = machine.run("read its boot id", "cat /proc/sys/kernel/random/boot_id").await?;

@@ -15,7 +15,7 @@ use futures_util::TryStreamExt as _;
 use minisign_verify::{PublicKey, Signature};
 use sha2::{Digest as _, Sha256};
 use shoal_http::{Proxies, Reach, RequestError, Url};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
@@ -56,7 +56,7 @@ const fn padded_lines(lines: [Option<&str>; 3]) -> [u8; ORIGIN_BYTES] {
 /// The published files of this client's version.
 pub(super) struct Release {
     key: PublicKey,
-    /// The folder of the files, without a slash at its end.
+    /// The URL of the directory with the files, without a trailing slash.
     address: String,
 }
 
@@ -107,8 +107,9 @@ impl Release {
         let address = &self.address;
         let refuse = |flaw: Flaw| {
             CliError::Refused(format!(
-                "refusing `{address}/{file}`: {flaw}\nThe download is damaged or forged, and no \
-                 machine was sent it. Try again, or give `--binary FILE`"
+                "refusing `{address}/{file}`: {flaw}\n\
+                 The download is damaged or forged, and was not sent to any machine. Try again, \
+                 or give `--binary FILE`"
             ))
         };
         say("release", &format!("downloading {address}/{file}"));
@@ -125,7 +126,7 @@ impl Release {
             && let Err(error) =
                 files.iter().try_for_each(|(name, bytes)| write_private(&dir.join(name), bytes))
         {
-            say("WARNING", &format!("the download is not kept: {}", chain(&error)));
+            say("WARNING", &format!("the download is not cached: {}", chain(&error)));
         }
         Ok(archive)
     }
@@ -177,7 +178,8 @@ fn has_digest(bytes: &[u8], digest: &str) -> bool {
     hex::encode(Sha256::digest(bytes)) == digest
 }
 
-/// The folder for the files of the archive `name`. A user without a home has none.
+/// The cache directory for the files of the archive `name`. `None` if the user has no home
+/// directory.
 fn cache_dir(name: &str) -> Option<PathBuf> {
     let below_home = if cfg!(target_os = "macos") { "Library/Caches" } else { ".cache" };
     let usual = || Some(Path::new(&variable("HOME")?).join(below_home));

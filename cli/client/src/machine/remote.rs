@@ -87,7 +87,7 @@ impl Machine {
         }
         machine.facts = Facts::parse(&output.stdout);
         if !machine.facts.has_systemd {
-            return Err(CliError::refused("it does not run systemd: install Shoal there by hand"));
+            return Err(CliError::refused("it does not run systemd: install Shoal there manually"));
         }
         Ok(machine)
     }
@@ -261,7 +261,7 @@ impl Machine {
         );
         if let Err(error) = self.run(&format!("install {package}"), &script).await {
             self.say(&format!(
-                "WARNING: {purpose} need the program `{name}`: install it by hand\n{error}"
+                "WARNING: {purpose} need the program `{name}`: install it manually\n{error}"
             ));
         }
     }

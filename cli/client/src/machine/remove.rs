@@ -89,9 +89,9 @@ async fn remove_machine(
     let purge = if args.purge { " --purge --force" } else { "" };
     let uninstall = format!("if [ -e $shoal ]; then $shoal uninstall{purge}; fi");
     if others.is_empty() {
-        // One command, which the machine finishes by itself: no cluster is left for a second run to
-        // ask.
-        machine.say("ending the cluster, and uninstalling");
+        // A single command, which the machine finishes even if the connection breaks: afterwards
+        // there is no cluster that a second run could query.
+        machine.say("deleting the cluster, and uninstalling");
         machine
             .run("uninstall", &format!("{SHOAL} leave --force >/dev/null && {uninstall}"))
             .await?;
@@ -109,7 +109,7 @@ async fn remove_machine(
             machine.say("its daemon does not run, so this waits until the node counts as down");
         }
         drain(cluster, id).await?;
-        cluster.leave_entrance(&node).await?;
+        cluster.leave_ingress(&node).await?;
     }
     // Only a valid id becomes part of a command.
     let node_id: NodeId = id.parse().map_err(protocol)?;
@@ -154,7 +154,7 @@ pub(super) async fn remove_record(cluster: &Cluster, id: &str) -> Result<()> {
     lead_context_here(cluster, id).await
 }
 
-/// The leader refuses if data or visitors would be lost with the machine.
+/// The leader refuses if removing the machine would lose data or interrupt traffic.
 async fn check_removal(cluster: &Cluster, id: &str, purge: bool) -> Result<()> {
     let removal = MachineRemoval { purge };
     let check = async || cluster.client.v1(&CHECK_REMOVAL, &[id]).body(&removal).send().await;

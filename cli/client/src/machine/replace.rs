@@ -31,7 +31,7 @@ use std::time::{Duration, SystemTime};
 /// hide from a later run.
 const REPLACING_LABEL: &str = "shoal.being-replaced";
 /// The leader knows within this time whether a node answers.
-const VERDICT_MAX: Duration = Duration::from_secs(30);
+const OUTCOME_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for the services to start again. A database may replay its log for minutes.
 const START_MAX: Duration = Duration::from_secs(600);
 
@@ -47,7 +47,7 @@ pub(super) async fn replace(flags: &GlobalFlags, args: &ReplaceArgs) -> Result<(
             name(&old)
         ));
     }
-    let old = await_verdict(&cluster, &old, args.node_is_off).await?;
+    let old = await_outcome(&cluster, &old, args.node_is_off).await?;
     let plan = ask_plan(&cluster, &old).await?;
     print(&render::replacement::text(&plan, SystemTime::now().into()))?;
     let Some(destination) = destination else {
@@ -115,17 +115,21 @@ async fn is_ready_at(cluster: &Cluster, node: &Node, destination: &Destination) 
 
 /// Waits until the leader knows whether the node answers. That takes a moment after its death, and
 /// after an election.
-async fn await_verdict(cluster: &Cluster, node: &Node, is_off: bool) -> Result<Node> {
-    wait_for(&format!("the leader's verdict on `{}`", name(node)), VERDICT_MAX, async || {
-        let node = cluster.node(&node.id).await?;
-        match node.status.state {
-            NodeState::Unknown => Err(CliError::refused("it is neither ready nor down")),
-            NodeState::Ready if is_off => {
-                Err(CliError::refused("it answers, so it is not off: leave out `--node-is-off`"))
+async fn await_outcome(cluster: &Cluster, node: &Node, is_off: bool) -> Result<Node> {
+    wait_for(
+        &format!("the leader to determine the state of `{}`", name(node)),
+        OUTCOME_MAX,
+        async || {
+            let node = cluster.node(&node.id).await?;
+            match node.status.state {
+                NodeState::Unknown => Err(CliError::refused("it is neither ready nor down")),
+                NodeState::Ready if is_off => Err(CliError::refused(
+                    "it answers, so it is not off: leave out `--node-is-off`",
+                )),
+                _ => Ok(node),
             }
-            _ => Ok(node),
-        }
-    })
+        },
+    )
     .await
 }
 
@@ -142,8 +146,8 @@ fn check_consent(plan: &Replacement, args: &ReplaceArgs) -> Result<()> {
         |held: &HeldVolume| matches!(held.rescue, Rescue::Failover | Rescue::Restore);
     if !args.node_is_off && plan.volumes.iter().any(is_taken_over) {
         reasons.push(
-            "a machine that has only lost its network goes on writing to its volumes: make sure that \
-             it is switched off or reinstalled, and add --node-is-off",
+            "a machine that has only lost its network keeps writing to its volumes: make sure \
+             that it is switched off or reinstalled, and add --node-is-off",
         );
     }
     if reasons.is_empty() {
@@ -204,7 +208,7 @@ impl Job<'_> {
         }
         cluster.change(&new.id, |spec| inherit_labels(spec, &old.spec)).await?;
         check_mesh(cluster, std::slice::from_ref(&new)).await?;
-        self.hand_over_visitors(cluster, &new).await?;
+        self.hand_over_clients(cluster, &new).await?;
         self.rescue_volumes(cluster, Some(&new)).await?;
         let left = ask_plan(cluster, old).await?;
         self.hand_over_context(cluster, &new).await?;
@@ -249,13 +253,13 @@ impl Job<'_> {
             return Ok(());
         }
         if self.plan.lost {
-            errors.push("--force goes on without that data, and its tasks wait".to_owned());
+            errors.push("--force continues without that data, and its tasks wait".to_owned());
         }
         Err(CliError::Refused(errors.join("\n")))
     }
 
     /// Confirms for the new node those public addresses of the old one that its machine has.
-    async fn hand_over_visitors(&self, cluster: &Cluster, new: &Node) -> Result<()> {
+    async fn hand_over_clients(&self, cluster: &Cluster, new: &Node) -> Result<()> {
         let ask = async || cluster.client.v1(&INGRESS, &[]).send().await;
         let nodes = match cluster.retry(ask).await {
             // A cluster that still has a node of 0.1.0 has no confirmed addresses.
@@ -274,13 +278,16 @@ impl Job<'_> {
         };
         let kept = Vec::from_iter(addresses.iter().filter(is_kept).cloned());
         if self.plan.lost && !kept.is_empty() {
-            say(&name(new), &format!("visitors reach it at {}", kept.join(" and ")));
+            say(&name(new), &format!("clients reach it at {}", kept.join(" and ")));
             set_addresses(cluster, &self.old.id, Vec::new()).await?;
             return set_addresses(cluster, &new.id, kept).await;
         }
         if !addresses.is_empty() {
             let hint = format!("run `shoal ingress address {} ADDRESS`", name(new));
-            say("WARNING", &format!("the new node gets into no DNS record until you {hint}"));
+            say(
+                "WARNING",
+                &format!("the new node is not added to any DNS record until you {hint}"),
+            );
         } else if new.status.addr != self.old.status.addr {
             let text = "if a CDN, a NAT or a load balancer leads to the old machine, change that";
             say(&name(new), text);

@@ -74,7 +74,8 @@ impl Ssh {
                 )))
             }
             None => Err(CliError::Refused(format!(
-                "logging in prints a text, but only commands may write to standard output: {greeting}"
+                "the login shell prints text, but only commands may write to standard output: \
+                 {greeting}"
             ))),
         }
     }

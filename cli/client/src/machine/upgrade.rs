@@ -14,7 +14,7 @@ use crate::args::machine::UpgradeArgs;
 use crate::commands::print;
 use crate::error::{CliError, Result};
 use crate::spec::parse;
-use shoal_model::level::HOLD_LABEL;
+use shoal_model::cluster::level::HOLD_LABEL;
 use shoal_wire::docker::node::Node;
 use shoal_wire::docker::swarm::UnlockKey;
 use std::time::Duration;
@@ -51,8 +51,10 @@ pub(super) async fn upgrade(flags: &GlobalFlags, args: &UpgradeArgs) -> Result<(
         for (done, turn) in turns.iter().enumerate() {
             turn.take(&cluster, &baseline, monitor).await.map_err(|error| {
                 CliError::Refused(format!(
-                    "{}\nThe upgrade has stopped after {done} of {} nodes, and the feature level stays \
-                     held. The same command goes on from here; with the old binary it goes back.",
+                    "{}\n\
+                     The upgrade has stopped after {done} of {} nodes, and the feature level \
+                     stays held. The same command resumes the upgrade; with the old binary, it \
+                     rolls back.",
                     failure(&turn.machine.name, &error),
                     turns.len()
                 ))
@@ -100,7 +102,7 @@ impl<'a> Turn<'a> {
         }
         let key = cluster.unlock_key(node).await?;
         let had_failed = cluster.has_failed_proxy(node).await;
-        cluster.leave_entrance(node).await?;
+        cluster.leave_ingress(node).await?;
         let Err(error) = self.switch(cluster, baseline, monitor, key.as_ref()).await else {
             machine.run("remove the old binary", "rm -f $shoal.previous").await?;
             if node.manager_status.is_some() {
@@ -109,14 +111,14 @@ impl<'a> Turn<'a> {
             machine.say("upgraded");
             return if had_failed { Ok(()) } else { cluster.await_return(node).await };
         };
-        machine.say("putting the old binary back");
+        machine.say("restoring the old binary");
         let restored = async {
-            machine.run("put the old binary back", ROLL_BACK).await?;
+            machine.run("restore the old binary", ROLL_BACK).await?;
             machine.resume(key.as_ref()).await
         };
         let outcome = match restored.await {
             Ok(()) => "it runs the old binary again".to_owned(),
-            Err(error) => format!("going back has failed too: {}", describe(&error)),
+            Err(error) => format!("the rollback has failed too: {}", describe(&error)),
         };
         Err(CliError::Refused(format!("{}\n{outcome}", describe(&error))))
     }
@@ -130,8 +132,8 @@ impl<'a> Turn<'a> {
     ) -> Result<()> {
         let Self { node, machine, .. } = self;
         machine.say("restarting the daemon");
-        // The machine goes back by itself if the daemon does not start, because the connection may
-        // be gone by then.
+        // The machine rolls back on its own if the daemon does not start, because the connection
+        // may be gone by then.
         let script = format!(
             "{{ [ -e $shoal.previous ] || ln $shoal $shoal.previous; }} && mv $shoal.new $shoal && \
              $shoal install >/dev/null && {DAEMON_PID} || {{ {ROLL_BACK}; exit 1; }}"

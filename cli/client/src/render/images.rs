@@ -5,7 +5,7 @@ use super::list::Column;
 use crate::local_time;
 use serde_json::{Value, json};
 use shoal_model::Timestamp;
-use shoal_model::reference::split_tag;
+use shoal_model::image::reference::split_tag;
 use shoal_wire::docker::image::{HistoryItem, ImageSummary, Manifest, Removed, SearchResult};
 
 pub(crate) const COLUMNS: &[Column] = &[
@@ -136,7 +136,7 @@ pub(crate) fn search_row(found: &SearchResult, json: bool, whole: bool) -> Value
     })
 }
 
-/// A stranger's text, which must not control the terminal.
+/// Sanitizes untrusted text, which must not control the terminal.
 pub(crate) fn one_line(text: &str, whole: bool) -> String {
     let line = text.replace(char::is_control, " ");
     if whole { line } else { human::ellipsis(&line, TEXT_WIDTH) }

@@ -3,11 +3,11 @@
 use super::human;
 use super::plan;
 use shoal_model::Timestamp;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::v1::placement::{LostVolume, NodeLoss};
 use shoal_wire::v1::plan::{ServicePlan, TaskStep};
 
-/// The verdicts first, and then the plan of each service.
+/// The conclusions first, and then the plan of each service.
 pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     let left = loss.managers_left;
     let all = loss.managers;
@@ -17,8 +17,8 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
         format!("the quorum holds, with {left} of {all} managers")
     } else {
         format!(
-            "the QUORUM IS LOST, with {left} of {all} managers: other tasks go on running, but none \
-             is replaced"
+            "the QUORUM IS LOST, with {left} of {all} managers: other tasks keep running, but \
+             none is replaced"
         )
     };
     let services = loss.services.iter().filter_map(service);
@@ -55,12 +55,14 @@ pub(crate) fn during_reboot(loss: &NodeLoss) -> Vec<String> {
             Some(node) => format!("it has started on {node}, or the machine is back"),
             None => "the machine is back".to_owned(),
         };
-        escaped(&format!("service {} will be AWAY until {end}", plan.name))
+        escaped(&format!("service {} will be UNAVAILABLE until {end}", plan.name))
     }));
     if lines.is_empty() {
-        lines.push("no service will be away".to_owned());
+        lines.push("no service will be unavailable".to_owned());
     }
-    lines.extend(loss.sites.iter().map(|host| escaped(&format!("site {host} will be AWAY too"))));
+    lines.extend(
+        loss.sites.iter().map(|host| escaped(&format!("site {host} will be UNAVAILABLE too"))),
+    );
     lines.extend(loss.replica_groups.iter().map(|group| escaped(&group.text)));
     if !loss.keeps_quorum && !loss.only_node {
         lines.push(

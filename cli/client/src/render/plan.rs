@@ -4,7 +4,7 @@ use super::{human, list};
 use crate::json::{number, shown};
 use crate::{local_time, masking};
 use serde_json::Value;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::docker::service::UpdateRules;
 use shoal_wire::v1::plan::{Action, Change, PlannedTask, ServicePlan, TaskStep};
 use shoal_wire::v1::word;
@@ -47,7 +47,9 @@ pub(crate) fn service(plan: &ServicePlan) -> String {
 pub(crate) fn update_rules(rules: &UpdateRules) -> Vec<String> {
     let mut lines = vec![format!("order: {}; on failure: {}", rules.order, rules.failure_action)];
     if rules.awaits_ports {
-        lines.push("a task is ready only once the ports of its routes take connections".to_owned());
+        lines.push(
+            "a task is ready only once the ports of its routes accept connections".to_owned(),
+        );
     }
     let usual = Duration::from_millis(rules.drain_timeout_ms);
     let alone = Duration::from_millis(rules.drain_timeout_alone_ms);

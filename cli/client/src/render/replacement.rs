@@ -2,7 +2,7 @@
 
 use super::{human, volumes};
 use shoal_model::Timestamp;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::v1::replacement::{HeldVolume, Pin, Replacement, Rescue};
 
 /// The node's data, and what becomes of it.
@@ -43,7 +43,9 @@ fn volume(volume: &HeldVolume, is_lost: bool, now: Timestamp) -> String {
             format!("fails over to {node}, with the standby copy {loss}")
         }
         Rescue::Restore => format!("is restored from the backup {loss}"),
-        Rescue::Emptied => "STARTS EMPTY, because it stands apart and has no copy".to_owned(),
+        Rescue::Emptied => {
+            "STARTS EMPTY, because it is independent (`--apart`) and has no copy".to_owned()
+        }
         Rescue::PerNode => {
             "STARTS EMPTY on the new machine, because its service is global".to_owned()
         }

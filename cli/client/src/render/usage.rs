@@ -1,5 +1,4 @@
-//! The tables of `stats` and of the cluster's `top`. Processor load is the difference of two
-//! readings.
+//! The tables of `stats` and of the cluster's `top`. CPU usage is the difference of two readings.
 
 use super::human::{self, binary_size, short_id, size};
 use super::list::{self, Column, Row};

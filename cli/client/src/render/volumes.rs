@@ -26,7 +26,7 @@ pub(crate) const COLUMNS: &[Column] = &[
 ];
 
 pub(crate) const SET_ASIDE_COLUMNS: &[Column] = &[
-    ("SET ASIDE", "Name"),
+    ("RETAINED", "Name"),
     ("NODE", "Node"),
     ("DATA OF", "Volume"),
     ("EPOCH", "Epoch"),
@@ -38,7 +38,7 @@ pub(crate) fn set_aside_row(data: &SetAsideData) -> Value {
         _ if data.is_newer => "not older than the volume".to_owned(),
         (Some(at), _) => format!("replaced at {}", local(at)),
         (None, Some(_)) => "replaced".to_owned(),
-        (None, None) => "of no volume of this cluster".to_owned(),
+        (None, None) => "not from a volume of this cluster".to_owned(),
     };
     json!({
         "Name": data.name,
@@ -75,24 +75,24 @@ fn backup(volume: &Volume, now: Timestamp) -> Vec<String> {
     let words = news.into_iter().chain(damage.map(|_| "repository damaged"));
     let words = words.chain(volume.checks.missing.as_ref().map(|_| "backups missing"));
     let words = words.chain(volume.checks.unknown.as_ref().map(|_| "unknown backups"));
-    last.into_iter().chain(words.map(str::to_owned)).chain(rehearsal(volume, now)).collect()
+    last.into_iter().chain(words.map(str::to_owned)).chain(restore_test(volume, now)).collect()
 }
 
-/// The age of the last proof that a backup comes back, and what has happened since.
-fn rehearsal(volume: &Volume, now: Timestamp) -> Vec<String> {
+/// The age of the last restore test that passed, and what has happened since.
+fn restore_test(volume: &Volume, now: Timestamp) -> Vec<String> {
     if volume.policy.backup.as_ref().is_none_or(|policy| policy.verify.is_none()) {
         return Vec::new();
     }
     let proved_at = volume.last_rehearsal.as_ref().and_then(|proof| human::parse(&proof.at));
     let proof = proved_at.map(|at| format!("verified {} ago", age(now.since(at).as_secs())));
-    let failed = volume.failed_rehearsal.as_ref().map(|_| "rehearsal failed");
-    let news = failed.or(volume.running_rehearsal.as_ref().map(|_| "rehearsing"));
+    let failed = volume.failed_rehearsal.as_ref().map(|_| "restore test failed");
+    let news = failed.or(volume.running_rehearsal.as_ref().map(|_| "restore test running"));
     let news = news.or(proof.is_none().then_some("not verified yet"));
     proof.into_iter().chain(news.map(str::to_owned)).collect()
 }
 
 /// How the last check of the repository of `what` has ended: a line of output, or an error.
-pub(crate) fn verdict(checks: &RepositoryChecks, what: &str) -> Result<String, CliError> {
+pub(crate) fn outcome(checks: &RepositoryChecks, what: &str) -> Result<String, CliError> {
     if let Some(failed) = &checks.failed {
         return Err(CliError::Refused(format!(
             "the check of the repository of {what} failed: {}",
@@ -101,7 +101,7 @@ pub(crate) fn verdict(checks: &RepositoryChecks, what: &str) -> Result<String, C
     }
     let given_up = || {
         CliError::Refused(format!(
-            "the check was given up, because the settings of {what} have changed"
+            "the check was cancelled, because the settings of {what} have changed"
         ))
     };
     let check = checks.last.as_ref().ok_or_else(given_up)?;
@@ -111,14 +111,15 @@ pub(crate) fn verdict(checks: &RepositoryChecks, what: &str) -> Result<String, C
         ))),
         (None, Some(missing), _) => Err(CliError::Refused(format!(
             "the repository of {what} lacks {missing} that this cluster has made and not removed: \
-             bring the files back, or give them up with `--accept`"
+             restore the files, or accept their loss with `--accept`"
         ))),
         (None, None, Some(unknown)) => Err(CliError::Refused(format!(
-            "the repository of {what} is not damaged, but has {unknown} that this cluster does \
-             not remember: see `shoal status`"
+            "the repository of {what} is not damaged, but has {unknown} that this cluster's \
+             backup catalog does not list: see `shoal status`"
         ))),
         (None, None, None) => Ok(format!(
-            "The repository of {what} is sound: nothing is missing. Each check also reads back a part of the data, and this one read part {} of {}.\n",
+            "The repository of {what} is intact: nothing is missing. Each check also reads back a \
+             part of the data, and this one read part {} of {}.\n",
             check.part, check.parts
         )),
     }
@@ -152,12 +153,12 @@ fn status(volume: &Volume) -> Vec<String> {
         operation,
         failed_to_make(volume).map(|_| "no data".to_owned()),
         volume.shared.then(|| "shared".to_owned()),
-        volume.in_doubt.then(|| "in doubt".to_owned()),
+        volume.in_doubt.then(|| "conflicting data".to_owned()),
         volume.problem.as_ref().filter(|_| !volume.in_doubt).map(|_| "problem".to_owned()),
         volume.policy.apart.then(|| "apart".to_owned()),
-        volume.shortages.first().map(|_| "short of room".to_owned()),
+        volume.shortages.first().map(|_| "low on space".to_owned()),
         fails_over.then(|| armed.to_owned()),
-        volume.former.iter().any(|former| former.kept).then(|| "data set aside".to_owned()),
+        volume.former.iter().any(|former| former.kept).then(|| "data retained".to_owned()),
     ];
     parts.into_iter().flatten().collect()
 }
@@ -176,9 +177,9 @@ pub(crate) fn notes(volume: &Volume) -> Vec<String> {
         .map(|backup| format!("its last backup failed: {}", backup.reason));
     let warned = volume.last_backup.iter().filter_map(|backup| backup.warning.clone());
     let empty = failed_to_make(volume).map(|why| format!("it has no data: {why}"));
-    let rehearsal = volume.failed_rehearsal.iter();
+    let restore_test = volume.failed_rehearsal.iter();
     let unproved =
-        rehearsal.map(|failure| format!("its last rehearsal failed: {}", failure.reason));
+        restore_test.map(|failure| format!("its last restore test failed: {}", failure.reason));
     let troubles = failed.chain(warned).chain(unproved).chain(empty);
     let troubles = troubles.chain(problems(volume)).chain(not_armed(volume));
     let troubles = troubles.map(|text| format!("WARNING: volume `{}`: {text}", volume.name));
@@ -189,7 +190,7 @@ pub(crate) fn notes(volume: &Volume) -> Vec<String> {
 /// Why a volume is not as its policy asks.
 pub(crate) fn problems(volume: &Volume) -> impl Iterator<Item = String> {
     let one = |copy: &StandbyCopy| {
-        Some(format!("the copy on {} does not advance: {}", copy.node, copy.problem.as_ref()?))
+        Some(format!("the copy on {} is not being updated: {}", copy.node, copy.problem.as_ref()?))
     };
     let own = volume.problem.iter().chain(&volume.shortages).cloned();
     own.chain(volume.copies.iter().filter_map(one))
@@ -211,8 +212,8 @@ pub(crate) fn set_aside(volume: &Volume, former: &FormerData) -> String {
              {aside} --node {node}`."
         ),
         None => format!(
-            "The earlier data of `{name}` stays on {node}, which sets it aside as the local volume \
-             `{name}.aside-{}` when it answers.",
+            "The earlier data of `{name}` stays on {node}, which retains it as the local volume \
+             `{name}.aside-{}` when it is reachable again.",
             former.epoch
         ),
     }
@@ -246,7 +247,7 @@ pub(crate) fn step(volume: &Volume, operation: &VolumeOperation) -> String {
             format!("fetching the backup to {node}")
         }
         (OperationStep::Staging, OperationKind::Reset) => {
-            format!("making an empty volume on {node}")
+            format!("creating an empty volume on {node}")
         }
         (OperationStep::Staging, OperationKind::Adoption) => {
             format!("preparing the data on {node}")
@@ -332,7 +333,7 @@ mod tests {
         let expected = "\
 VOLUME NAME   NODE      SIZE      USED BY   BACKUP                     COPIES                STATUS
 idle          a         -         unused    -                          -                     ok
-db            a         1.2MB     db.1      10m ago, last try failed   b 4s old, 1 missing   node down, failover not armed, data set aside
+db            a         1.2MB     db.1      10m ago, last try failed   b 4s old, 1 missing   node down, failover not armed, data retained
 ";
         assert_eq!(list::table(&list::rows(rows.into_iter()), COLUMNS), expected);
         assert!(notes(&idle).is_empty());

@@ -1,4 +1,4 @@
-//! Words of flags: sizes, durations, key=value pairs, ports.
+//! Parses the values of flags: sizes, durations, key=value pairs, ports.
 
 use crate::error::{CliError, Result};
 use shoal_wire::docker::labels::BLOCKS;

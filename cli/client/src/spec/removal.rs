@@ -1,11 +1,11 @@
-//! The `-rm` flags. Each takes whatever names its thing, also the value of its `-add` flag, and
-//! fails if that matches nothing. Removals come before additions.
+//! The `-rm` flags. Each accepts anything that identifies the item, including the value of its
+//! `-add` flag, and fails if that matches nothing. Removals come before additions.
 
 use super::endpoint::NetworkIds;
 use super::{network, parse, route};
 use crate::args::service::UpdateArgs;
 use crate::error::{CliError, Result};
-use shoal_model::device::Device;
+use shoal_model::spec::device::Device;
 use shoal_wire::docker::affinity::Affinity;
 use shoal_wire::docker::labels::HasSettings;
 use shoal_wire::docker::service::{PortConfig, ServiceSpec};

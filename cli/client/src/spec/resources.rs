@@ -3,7 +3,7 @@
 use super::parse;
 use crate::args::resources::{DeviceFlags, LimitFlags};
 use crate::error::Result;
-use shoal_model::device::Device;
+use shoal_model::spec::device::Device;
 use shoal_wire::docker::host::{
     DeviceMapping, DeviceRequest, HostConfig, ThrottleDevice, WeightDevice,
 };

@@ -7,8 +7,8 @@ use super::{mode, mount, removal};
 use crate::args::container::HealthFlags;
 use crate::args::service::{CreateArgs, EndpointMode, SpecFlags, UpdateArgs};
 use crate::error::{CliError, Result};
-use shoal_model::container::is_host_address;
-use shoal_model::device::Device;
+use shoal_model::spec::container::is_host_address;
+use shoal_model::spec::device::Device;
 use shoal_wire::docker::health::HealthConfig;
 use shoal_wire::docker::service::{self as wire, ServiceSpec};
 use shoal_wire::docker::task_spec::{

@@ -54,8 +54,8 @@ impl Access {
         Ok(&self.token)
     }
 
-    /// A script can't add headers to a web socket, so there the token is among the protocols that
-    /// it offers.
+    /// A script can't add headers to a WebSocket, so there the token is among the protocols that it
+    /// offers.
     pub(super) fn check_token(&self, headers: &HeaderMap) -> Result<(), Failure> {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("");
         let mut offered = text(SEC_WEBSOCKET_PROTOCOL).split(',');

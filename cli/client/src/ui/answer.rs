@@ -1,4 +1,4 @@
-//! Answers to the page, and the headers that each of them has.
+//! The responses to the dashboard page, and their common headers.
 
 use crate::connection::pool::Body;
 use crate::error::CliError;
@@ -7,7 +7,7 @@ use hyper::body::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Response, StatusCode};
 use serde::{Deserialize, Serialize};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, ErrorCode};
 
 /// Names, labels and log lines are hostile. If one ever became markup, it could neither run nor

@@ -1,4 +1,4 @@
-//! The files of the page, which the binary holds.
+//! The dashboard's static files, which are embedded in the binary.
 
 use super::answer::{self, Answer};
 use crate::connection::pool::Body;

@@ -36,7 +36,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use loopback::Server;
 use shoal_model::access::port::origin_of;
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use shoal_transport::login_text::Link;
 use shoal_wire::v1::identity::BROWSER_LINK;
 use shoal_wire::v1::limit::Limit;
@@ -46,7 +46,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 
 /// The most HTTP connections that are served at once. Further ones wait in the kernel's accept
-/// queue. Web sockets have a separate limit.
+/// queue. WebSockets have a separate limit.
 const CONNECTIONS_MAX: usize = 128;
 /// The longest wait for the head of a request, also between two requests.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(60);

@@ -19,8 +19,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-/// The size limit of a request with an edited Compose file. It is twice that of the file, to leave
-/// room for JSON's escapes.
+/// The size limit of a request with an edited Compose file. It is twice that of the file, to allow
+/// for JSON's escapes.
 const EDIT_BYTES_MAX: usize = 2 * shoal_compose::FILE_BYTES_MAX;
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 

@@ -1,4 +1,4 @@
-//! Web sockets to the page. Binary messages are output, and text messages are notices.
+//! WebSockets to the dashboard. Binary messages are output, and text messages are notices.
 
 use super::answer::{Answer, Failure};
 use crate::client::Chunks;
@@ -30,7 +30,7 @@ const MESSAGE_BYTES_MAX: usize = 256 << 10;
 /// The longest wait for the browser's answer to a close.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// What a web socket leads to, once the daemon has accepted it.
+/// The backend of a WebSocket, once the daemon has accepted it.
 pub(super) struct SocketBackend {
     pub(super) output: Chunks,
     /// Takes the input that the page sends. If this is `None`, the input is dropped.
@@ -49,7 +49,7 @@ enum Notice {
 
 type Opening = BoxFuture<'static, Result<SocketBackend, Failure>>;
 
-/// Counts the open web sockets.
+/// Counts the open WebSockets.
 pub(super) struct Sockets(Arc<Semaphore>);
 
 impl Sockets {
@@ -65,9 +65,9 @@ impl Sockets {
         opening: Opening,
     ) -> Result<Answer, Failure> {
         let key = websocket::accept(request.headers()).and_then(|key| key.parse().ok());
-        let key: HeaderValue = key.ok_or_else(|| Failure::invalid("expected a web socket"))?;
+        let key: HeaderValue = key.ok_or_else(|| Failure::invalid("expected a WebSocket"))?;
         let permit = Arc::clone(&self.0).try_acquire_owned().map_err(|_| {
-            let message = format!("{SOCKETS_MAX} web sockets are open: close some tabs");
+            let message = format!("{SOCKETS_MAX} WebSockets are open: close some tabs");
             Failure::new(StatusCode::SERVICE_UNAVAILABLE, message)
         })?;
         let upgrade = hyper::upgrade::on(request);

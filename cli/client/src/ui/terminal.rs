@@ -1,4 +1,4 @@
-//! A shell in a task or a container, or the command of a one-off task, for a web socket.
+//! Connects a WebSocket to a shell in a task or a container, or to the command of a one-off task.
 
 use super::answer::Failure;
 use super::socket::SocketBackend;
@@ -11,7 +11,7 @@ use hyper::body::Bytes;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
-use shoal_model::reach::Purpose;
+use shoal_model::messages::task_access::Purpose;
 use shoal_wire::docker::container::IdResponse;
 use shoal_wire::docker::exec::{ExecCreate, ExecInspect, ExecStart};
 use shoal_wire::v1::one_off::GET_ONE_OFF;

@@ -38,7 +38,7 @@ pub(super) fn check(root: &Path) -> Vec<Finding> {
 fn version(root: &Path, release: &str) -> Finding {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|n| n.parse().ok());
     let Some(version) = numbers.next().zip(numbers.next()) else {
-        return Check::Kernel.skipped("`/proc` does not tell the kernel's version");
+        return Check::Kernel.skipped("`/proc` does not report the kernel's version");
     };
     if version < VERSION_MIN {
         let (major, minor) = VERSION_MIN;

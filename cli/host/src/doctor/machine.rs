@@ -1,4 +1,4 @@
-//! Checks this machine's disk, clock, ports and certificate, and looks for a Docker. No daemon is
+//! Checks this machine's disk, clock, ports and certificate, and looks for Docker. No daemon is
 //! needed.
 
 use super::setup::DaemonSetup;
@@ -6,7 +6,7 @@ use nix::sys::statfs::{FUSE_SUPER_MAGIC, NFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC,
 use nix::sys::statvfs::FsFlags;
 use shoal_client::server::{Check, Finding, absolute_time, human_size};
 use shoal_model::Timestamp;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_overlay_net::probe::PROBE_PORT;
 use shoal_transport::files::IdentityFiles;
 use shoal_transport::{Identity, renewal};
@@ -61,7 +61,8 @@ pub(super) fn clock() -> Finding {
     let mut state: libc::timex = unsafe { std::mem::zeroed() };
     // SAFETY: the pointer is valid. With `modes` at zero, the call only reads the clock's state.
     if unsafe { libc::adjtimex(&mut state) } < 0 {
-        return Check::Clock.skipped("the kernel does not tell whether the clock is synchronised");
+        return Check::Clock
+            .skipped("the kernel does not report whether the clock is synchronised");
     }
     if state.maxerror < UNSYNCHRONISED_ERROR_US {
         return Check::Clock.ok("synchronised");
@@ -137,7 +138,7 @@ pub(super) fn programs() -> Finding {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let state = |program: &str, package: &str, purpose: &str| {
         if std::env::split_paths(&path).any(|dir| dir.join(program).is_file()) {
-            format!("{package} is there for {purpose}")
+            format!("{package} is installed for {purpose}")
         } else {
             format!("{purpose} would need `apt install {package}`")
         }
@@ -168,7 +169,7 @@ fn validity(identity: &Identity, now: Timestamp) -> Finding {
     let issued = identity.issued_at();
     let end = absolute_time(identity.not_after());
     let renew = "start the daemon, let it reach a manager at UDP 2377, and check the clock: it then \
-                 renews the certificate by itself";
+                 renews the certificate automatically";
     if issued.since(now) > CLOCK_SKEW_MAX {
         let issued = absolute_time(issued);
         let message = format!("this node's certificate is from {issued}: a clock is wrong");
@@ -179,6 +180,8 @@ fn validity(identity: &Identity, now: Timestamp) -> Finding {
         let message = format!("this node's certificate was not renewed, and expires on {end}");
         Check::Certificates.warning(message, renew)
     } else {
-        Check::Certificates.ok(format!("this node's is valid until {end}, and renews itself"))
+        Check::Certificates.ok(format!(
+            "this node's certificate is valid until {end}, and is renewed automatically"
+        ))
     }
 }

@@ -2,7 +2,7 @@
 
 use super::setup::DaemonSetup;
 use shoal_client::server::{Check, Finding};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_overlay_net::Transport;
 use shoal_overlay_net::local::firewall::{Firewall, ListenPort};
 use std::path::Path;
@@ -48,7 +48,7 @@ pub(super) fn modules(root: &Path) -> Finding {
         Check::Security.warning(
             "SELinux enforces, but does not confine containers: they, their execs and builds run in the \
              daemon's domain, volumes get no labels, and `--security-opt label=…`, `:z` and `:Z` have no effect",
-            "namespaces, capabilities and seccomp still apply; for a further wall, set `userns-remap` in \
+            "namespaces, capabilities and seccomp still apply; for more isolation, set `userns-remap` in \
              /etc/shoal/daemon.json",
         )
     } else if !starts("sys/module/apparmor/parameters/enabled", b'Y') {

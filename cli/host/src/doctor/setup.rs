@@ -1,6 +1,6 @@
 //! The daemon's own view of this machine, which the binary passes to `doctor`.
 
-use shoal_model::node::DiskShortage;
+use shoal_model::cluster::node::DiskShortage;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
 //! `shoal install` and `shoal uninstall`, on the machine that runs them.
 //!
-//! Each step first looks whether it is needed. So a second run changes nothing, and finishes one
-//! that was interrupted.
+//! Each step is idempotent: it first checks whether it is needed. A second run therefore changes
+//! nothing, or completes a run that was interrupted.
 
 mod changes;
 mod files;

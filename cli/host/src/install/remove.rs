@@ -8,7 +8,7 @@ use nix::mount::{MntFlags, umount2};
 use shoal_client::server::{
     CliError, DOCKER_STAND_IN, DOCKER_STAND_IN_PATH, Result, UninstallArgs,
 };
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_overlay_net::{InstanceTag, LocalNet, OverlayHandle};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -57,7 +57,7 @@ async fn stop(changes: &mut Changes, data_root: &Path) -> Result<()> {
         changes.make(format!("disable {UNIT}"), || system::run(&["systemctl", "disable", UNIT]))?;
     }
     if !unit.is_stopped {
-        changes.make(format!("stop {UNIT}, once its visitors go to other nodes"), stop_daemon)?;
+        changes.make(format!("stop {UNIT}, once clients use other nodes"), stop_daemon)?;
     }
     // The run root goes last, so it marks work that an earlier run has left.
     if Path::new(RUN_ROOT).exists() {

@@ -53,7 +53,7 @@ pub(crate) fn install(args: &InstallArgs, grammar: clap::Command) -> Result<()> 
         layout.units().iter().any(|file| file.path == unit.file)
     };
     if !is_ours && unit.file.exists() {
-        warn(format!("`{}` takes the place of Shoal's own unit", unit.file.display()));
+        warn(format!("`{}` overrides Shoal's own unit", unit.file.display()));
     }
     changes.finish("Shoal is installed, and its daemon is running.");
     Ok(())

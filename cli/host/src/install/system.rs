@@ -1,4 +1,4 @@
-//! The machine's own programs: systemd, and the tools for groups.
+//! Runs the machine's system tools: those of systemd, and those that manage groups.
 
 use shoal_client::server::{CliError, PACKAGE_BINARY, PACKAGE_UNITS, Result};
 use std::fs::File;

@@ -4,7 +4,7 @@ use crate::walk::Node;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 use nix::unistd::{Whence, lseek};
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
@@ -39,13 +39,13 @@ pub(super) fn child(dir: &Node, name: &[u8]) -> io::Result<Option<Node>> {
     }
 }
 
-/// The names in a directory, sorted. Their memory is taken from `room`.
-pub(super) fn names(dir: &Node, room: &mut usize) -> io::Result<Vec<Vec<u8>>> {
+/// The names in a directory, sorted. Their memory is taken from `space`.
+pub(super) fn names(dir: &Node, space: &mut usize) -> io::Result<Vec<Vec<u8>>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir.by_descriptor())? {
         let name = entry?.file_name().into_vec();
-        let left = room.checked_sub(name.len() + 2 * size_of::<Vec<u8>>());
-        *room = left.ok_or_else(|| unsupported("the directory has too many files"))?;
+        let left = space.checked_sub(name.len() + 2 * size_of::<Vec<u8>>());
+        *space = left.ok_or_else(|| unsupported("the directory has too many files"))?;
         names.push(name);
     }
     names.sort_unstable();

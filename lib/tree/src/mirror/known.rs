@@ -24,7 +24,7 @@ pub(super) enum Known {
     Directory(Directory),
     File {
         /// The destination's file equals the source's for as long as the source's file has this
-        /// stamp.
+        /// `Stamp`.
         stamp: Option<Stamp>,
         /// Pieces that the destination's file has, sorted.
         pieces: Vec<Digest>,
@@ -46,7 +46,7 @@ impl Stamp {
         Self { inode: (stat.st_dev, stat.st_ino), ctime, size: stat.st_size }
     }
 
-    /// Whether any change after `now` gives another stamp.
+    /// Whether any change after `now` gives a different `Stamp`.
     pub(super) fn is_settled(&self, now: SystemTime) -> bool {
         let since_epoch = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let limit = since_epoch.saturating_sub(SETTLE_TIME);
@@ -55,9 +55,9 @@ impl Stamp {
 }
 
 /// The bytes of memory that are left for remembering the destination's names and pieces.
-pub(super) struct Room(usize);
+pub(super) struct Space(usize);
 
-impl Room {
+impl Space {
     pub(super) fn new() -> Self {
         Self(KNOWN_BYTES_MAX)
     }

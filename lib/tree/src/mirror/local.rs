@@ -52,7 +52,7 @@ impl Target for Writer<'_> {
         data: &[u8],
         _: &[Digest],
     ) -> io::Result<(bool, Option<Digest>)> {
-        Ok((self.mend(offset, data)?, None))
+        Ok((self.repair(offset, data)?, None))
     }
 
     fn share(&mut self, source: &File, size: u64) -> io::Result<bool> {

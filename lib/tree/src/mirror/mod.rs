@@ -11,7 +11,7 @@
 //!
 //! A caller can act on these kinds of error: `TimedOut` for the deadline, `StorageFull`,
 //! `Unsupported` for a tree that no pass can copy, and `InvalidData` for a peer that breaks the
-//! rules. After any error the destination is incomplete, and the next pass mends it.
+//! rules. After any error the destination is incomplete, and the next pass repairs it.
 
 mod attributes;
 mod files;

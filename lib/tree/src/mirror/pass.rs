@@ -46,7 +46,7 @@ impl Limits {
         if self.cancel.is_cancelled() {
             Err(io::Error::other("the copy was cancelled"))
         } else if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-            Err(io::Error::new(io::ErrorKind::TimedOut, "the time for the copy is over"))
+            Err(io::Error::new(io::ErrorKind::TimedOut, "the copy timed out"))
         } else {
             Ok(())
         }

@@ -1,19 +1,20 @@
 //! Turns a tree into steps, and leaves out what the destination is known to have.
 //!
 //! A file is skipped only if its [`Stamp`] is the one that an earlier pass saw *before* it read the
-//! file. That is sound if every change which that read could have missed moves the stamp:
+//! file. That is sound if every change which that read could have missed changes the `Stamp`:
 //!
-//! * A write sets the change time first. One that had begun before the stamp was taken holds the
+//! * A write sets the change time first. One that had begun before the `Stamp` was taken holds the
 //!   inode's lock, for which the search for holes or the read itself waits. Direct I/O without that
-//!   lock has ended once the stamp is settled.
+//!   lock has ended once the `Stamp` is settled.
 //! * A write through a shared mapping sets the time only when it faults, and a dirty page does not
-//!   fault. So the file's pages are written back between stamp and read, which protects them again.
+//!   fault. So the file's pages are written back between taking the `Stamp` and the read, which
+//!   protects them again.
 //! * On other file systems than [`STAMPED`], such as tmpfs, that protects nothing. There each pass
 //!   reads every file.
 
 use super::attributes::Attributes;
 use super::files::{self, DEPTH_MAX, NAMES_BYTES_MAX, unsupported};
-use super::known::{self, Directory, Known, Room, Stamp};
+use super::known::{self, Directory, Known, Space, Stamp};
 use super::pass::{Limits, Pass, Summary};
 use super::step::{Digest, PIECE_BYTES_MAX, Step};
 use crate::pack::PathBudget;
@@ -75,7 +76,7 @@ pub(super) fn read(
         path: Vec::new(),
         first_names: BTreeMap::new(),
         first_names_budget: PathBudget::default(),
-        room: Room::new(),
+        space: Space::new(),
         buffer: vec![0; PIECE_BYTES_MAX],
         summary: Summary::default(),
     };
@@ -95,7 +96,7 @@ struct Reader<'a> {
     /// The paths of the files with several names, by device and inode.
     first_names: BTreeMap<(u64, u64), Vec<u8>>,
     first_names_budget: PathBudget,
-    room: Room,
+    space: Space,
     buffer: Vec<u8>,
     summary: Summary,
 }
@@ -106,30 +107,30 @@ impl Reader<'_> {
         dir: &Node,
         mut before: Directory,
         depth: usize,
-        mut names_room: usize,
+        mut names_space: usize,
     ) -> io::Result<Directory> {
         if depth > DEPTH_MAX {
             return Err(unsupported("directories are nested too deeply"));
         }
         let mut after = Directory::new();
         let path_length = self.path.len();
-        for name in files::names(dir, &mut names_room)? {
+        for name in files::names(dir, &mut names_space)? {
             self.path.extend((depth > 0).then_some(b'/'));
             self.path.extend_from_slice(&name);
             self.limits.check()?;
             if let Some(node) = files::child(dir, &name)? {
                 self.summary.entries += 1;
                 let old = before.remove(&name);
-                let has_room = self.room.take_name(&name);
+                let has_space = self.space.take_name(&name);
                 let new = if node.is_dir() {
                     self.target.step(Step::Enter(name.clone()))?;
                     let old =
                         if let Some(Known::Directory(old)) = old { old } else { Directory::new() };
-                    Some(Known::Directory(self.directory(&node, old, depth + 1, names_room)?))
+                    Some(Known::Directory(self.directory(&node, old, depth + 1, names_space)?))
                 } else {
                     self.file(&node, name.clone(), old)?
                 };
-                after.extend(new.filter(|_| has_room).map(|new| (name, new)));
+                after.extend(new.filter(|_| has_space).map(|new| (name, new)));
             }
             self.path.truncate(path_length);
         }
@@ -152,7 +153,7 @@ impl Reader<'_> {
         let old_pieces = match old {
             Some(Known::File { stamp: Some(old), mut pieces }) if old == stamp => {
                 self.target.step(Step::Keep(name))?;
-                if !self.room.take_pieces(pieces.len()) {
+                if !self.space.take_pieces(pieces.len()) {
                     pieces = Vec::new();
                 }
                 return Ok(Some(Known::File { stamp: Some(stamp), pieces }));
@@ -232,7 +233,7 @@ impl Reader<'_> {
                 break;
             }
             let (was_missing, digest) = self.target.piece(offset, &self.buffer[..count], known)?;
-            pieces.extend(digest.filter(|_| self.room.take_pieces(1)));
+            pieces.extend(digest.filter(|_| self.space.take_pieces(1)));
             offset += count as u64;
             self.summary.read_bytes += count as u64;
             self.summary.sent_bytes += if was_missing { count as u64 } else { 0 };

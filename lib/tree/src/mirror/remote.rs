@@ -7,7 +7,7 @@
 //!    not, and compares it with the sender's digest. It syncs, and confirms.
 
 use super::files::{self, DEPTH_MAX, invalid};
-use super::known::{self, Directory, Known, Room};
+use super::known::{self, Directory, Known, Space};
 use super::pass::{Limits, Pass, Summary};
 use super::reader;
 use super::step::{HashFunction, Step};
@@ -73,7 +73,7 @@ impl Sender {
         limits: &Limits,
     ) -> io::Result<Summary> {
         let random = generate::<PassId>(&SystemRandom::new());
-        let id = random.map_err(|_| io::Error::other("there are no random numbers"))?.expose();
+        let id = random.map_err(|_| io::Error::other("failed to get random numbers"))?.expose();
         let (previous, known) = self.previous.take().unzip();
         let mut wire = Wire::new(stream, true);
         wire.send(&Begin { pass, id, previous, knows_blake3: true }, &[])?;
@@ -85,13 +85,13 @@ impl Sender {
         }
         let known = match (answer, known) {
             (Answer::Unchanged, Some(known)) => known,
-            (Answer::Listing, _) => read_listing(&mut wire, &mut Room::new(), 0, limits)?,
-            _ => return Err(invalid("the receiver's answer does not fit")),
+            (Answer::Listing, _) => read_listing(&mut wire, &mut Space::new(), 0, limits)?,
+            _ => return Err(invalid("the receiver's response does not match the request")),
         };
         let (known, summary) = reader::read(&self.root, known, &mut wire, pass, limits)?;
         wire.flush()?;
         if wire.receive::<Answer>()? != Answer::Synced {
-            return Err(invalid("the receiver's answer does not fit"));
+            return Err(invalid("the receiver's response does not match the request"));
         }
         self.previous = Some((id, known));
         Ok(summary)
@@ -140,7 +140,7 @@ impl Receiver {
 /// copy.
 fn read_listing(
     wire: &mut Wire<'_>,
-    room: &mut Room,
+    space: &mut Space,
     depth: usize,
     limits: &Limits,
 ) -> io::Result<Directory> {
@@ -152,14 +152,14 @@ fn read_listing(
         match wire.receive()? {
             Step::Enter(name) if depth < DEPTH_MAX => {
                 files::check_name(&name)?;
-                let has_room = room.take_name(&name);
-                let inner = read_listing(wire, room, depth + 1, limits)?;
-                directory.extend(has_room.then_some((name, Known::Directory(inner))));
+                let has_space = space.take_name(&name);
+                let inner = read_listing(wire, space, depth + 1, limits)?;
+                directory.extend(has_space.then_some((name, Known::Directory(inner))));
             }
             Step::Leave(_) => return Ok(directory),
-            Step::Open { name, .. } => file = room.take_name(&name).then_some(name),
+            Step::Open { name, .. } => file = space.take_name(&name).then_some(name),
             Step::Piece { digest, is_sent: false, .. } => {
-                pieces.extend(room.take_pieces(1).then_some(digest));
+                pieces.extend(space.take_pieces(1).then_some(digest));
             }
             Step::Close { .. } => {
                 let pieces = known::sorted(std::mem::take(&mut pieces));

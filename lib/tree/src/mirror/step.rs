@@ -1,4 +1,4 @@
-//! A tree as a row of steps, depth first and in the order of names.
+//! A tree as a sequence of steps, depth first and sorted by name.
 
 use super::attributes::Attributes;
 use serde::{Deserialize, Serialize};
@@ -53,8 +53,8 @@ pub(super) struct Digest(u64, u64);
 /// How the two sides of a pass compute digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HashFunction {
-    /// Only for a peer that does not know BLAKE3. SHA-256 is many times slower on a processor
-    /// without instructions for it, and the tasks wait while the last pass hashes.
+    /// Only for a peer that does not know BLAKE3. SHA-256 is many times slower on a CPU without
+    /// instructions for it, and the tasks wait while the last pass hashes.
     Sha256,
     Blake3,
 }

@@ -206,8 +206,8 @@ fn a_write_through_a_page_that_was_dirty_already_arrives() {
         // SAFETY: the page is mapped for writing.
         let write = |value: u8| unsafe { page.cast::<u8>().write_volatile(value) };
         write(1);
-        // No early pass may run before the stamp is old: the copies would then sync the page to the
-        // disk.
+        // No early pass may run before the file's `Stamp` is old: the copies would then sync the
+        // page to the disk.
         let stamp = super::known::Stamp::of(&nix::sys::stat::fstat(&file).unwrap());
         while !stamp.is_settled(SystemTime::now()) {
             std::thread::sleep(Duration::from_millis(50));
@@ -333,7 +333,7 @@ fn a_hostile_sender_is_refused_and_reaches_nothing_outside() {
 }
 
 #[test]
-fn a_pass_ends_at_its_limits_and_the_next_one_mends_the_copy() {
+fn a_pass_ends_at_its_limits_and_the_next_one_repairs_the_copy() {
     let mut site = Site::in_memory();
     fs::write(site.from.join("file"), "content").unwrap();
     let cancelled = Limits::default();

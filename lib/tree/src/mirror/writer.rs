@@ -49,7 +49,7 @@ struct Level {
     ahead: Vec<Vec<u8>>,
     /// The name in the last step.
     name: Vec<u8>,
-    names_room: usize,
+    names_space: usize,
 }
 
 struct OpenFile {
@@ -118,7 +118,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes a piece unless the open file has it already. Returns whether it was missing.
-    pub(super) fn mend(&mut self, offset: u64, data: &[u8]) -> io::Result<bool> {
+    pub(super) fn repair(&mut self, offset: u64, data: &[u8]) -> io::Result<bool> {
         self.reach(offset, data.len())?;
         let open = self.file()?;
         if open.position > open.dense_until && offset < open.old_size {
@@ -180,8 +180,8 @@ impl<'a> Writer<'a> {
         Ok(level.ahead.pop_if(|old| old.as_slice() == name).is_some())
     }
 
-    /// Goes on to `name`. Returns the file that is there if it `fits`, and otherwise makes room for
-    /// a new one.
+    /// Advances to `name`. Returns the existing file if it `fits`, and otherwise removes it so that
+    /// a new one can be created.
     fn claim(&mut self, name: &[u8], fits: &dyn Fn(&Node) -> bool) -> io::Result<Option<Node>> {
         if self.advance(name)? {
             if let Some(node) = files::child(self.dir()?, name)?.filter(fits) {
@@ -207,8 +207,8 @@ impl<'a> Writer<'a> {
                 self.made(name)?
             }
         };
-        let names_room = self.levels.last().map_or(0, |level| level.names_room);
-        self.levels.push(Level::new(dir, names_room)?);
+        let names_space = self.levels.last().map_or(0, |level| level.names_space);
+        self.levels.push(Level::new(dir, names_space)?);
         Ok(())
     }
 
@@ -349,10 +349,10 @@ impl<'a> Writer<'a> {
 }
 
 impl Level {
-    fn new(dir: Node, mut names_room: usize) -> io::Result<Self> {
-        let mut ahead = files::names(&dir, &mut names_room)?;
+    fn new(dir: Node, mut names_space: usize) -> io::Result<Self> {
+        let mut ahead = files::names(&dir, &mut names_space)?;
         ahead.reverse();
-        Ok(Self { dir, ahead, name: Vec::new(), names_room })
+        Ok(Self { dir, ahead, name: Vec::new(), names_space })
     }
 }
 

@@ -84,8 +84,8 @@ objects! {
         max_body_bytes: Option<u64>,
         /// The host that every request is redirected to.
         redirect: Option<String>,
-        /// The name of a config in HTML, of at most 64 KiB, that visitors get while the service is
-        /// scaled to zero.
+        /// The name of a config with an HTML page, of at most 64 KiB, that clients get while the
+        /// service is scaled to zero.
         stopped_page: Option<String>,
         /// Set in every request. An empty value removes the header. The read-only socket hides the
         /// values.

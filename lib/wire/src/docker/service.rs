@@ -24,7 +24,7 @@ words! {
     /// Whether an old task stops before its replacement starts.
     #[derive(schemars::JsonSchema)]
     pub enum UpdateOrder { StopFirst = "stop-first" | "", StartFirst = "start-first" }
-    /// Whether a service's name resolves to a virtual address or to its tasks.
+    /// Whether a service's name resolves to a virtual IP or to its tasks.
     pub enum EndpointMode { Vip = "vip" | "", DnsRoundRobin = "dnsrr" }
     /// Whether a port answers on every node, or only on the nodes of the tasks.
     pub enum PublishMode { Ingress = "ingress" | "", Host = "host" }
@@ -149,7 +149,7 @@ objects! {
         shoal: ServiceDetails,
     }
 
-    /// The ports and virtual addresses that the cluster has given to a service.
+    /// The ports and virtual IPs that the cluster has given to a service.
     pub struct Endpoint { spec: EndpointSpec } omitempty {
         /// The published ports, with the numbers that were assigned.
         ports: Vec<PortConfig>,
@@ -211,8 +211,8 @@ objects! {
         failure: String,
     }
 
-    /// A change that the leader has made by itself and its reason, or the reason why it can't make
-    /// any.
+    /// A change that the leader has made automatically and its reason, or the reason why it can't
+    /// make any.
     pub struct AutomationNote { at: Time, text: String, is_problem: bool }
 
     /// The answer to the creation of a service. `Warnings` is null if there are none.

@@ -61,7 +61,7 @@ objects! {
         signing_ca_key: Sensitive,
     }
 
-    /// An authority outside of the cluster that signs the certificates of nodes.
+    /// An external CA that signs the certificates of nodes.
     pub struct ExternalCa {
         /// `cfssl`.
         protocol: String,

@@ -41,7 +41,7 @@ words! {
     pub enum Protection {
         Backups = "backups",
         Schedule = "schedule",
-        Rehearsals = "rehearsals",
+        RestoreTests = "rehearsals",
         Copies = "copies",
         Failover = "failover",
         Apart = "apart",
@@ -113,7 +113,7 @@ objects! {
         /// A shell command that proves a restored backup to be good, in the service's image and
         /// without a network.
         verify: Option<String>,
-        /// The time between two such rehearsals; zero: only on request. The default is a day.
+        /// The interval between restore tests; zero: only on request. The default is a day.
         verify_every_ms: Option<u64>,
     }
 
@@ -130,7 +130,7 @@ objects! {
         size_bytes: u64,
         /// The most that is sent to all copies together; zero: no limit.
         bytes_per_second: u64,
-        /// The leader fails over by itself to a copy that is at most this old; zero: never.
+        /// The leader fails over automatically to a copy that is at most this old; zero: never.
         failover_within_ms: u64,
     }
 }
@@ -200,7 +200,7 @@ impl Protection {
         match self {
             Self::Backups => "backup.to",
             Self::Schedule => "backup.schedule",
-            Self::Rehearsals => "backup.verify",
+            Self::RestoreTests => "backup.verify",
             Self::Copies => "copies.count",
             Self::Failover => "copies.failover-within",
             Self::Apart => "apart",
@@ -217,7 +217,7 @@ impl Protection {
                 }
                 Self::Backups | Self::Schedule | Self::Apart | Self::OneWriter => text == "false",
                 // `false` is a command.
-                Self::Rehearsals => false,
+                Self::RestoreTests => false,
             }
     }
 }
@@ -261,7 +261,7 @@ impl VolumePolicy {
             Protection::Schedule => {
                 self.backup.iter_mut().for_each(|backup| backup.schedule = None)
             }
-            Protection::Rehearsals => {
+            Protection::RestoreTests => {
                 self.backup.iter_mut().for_each(|backup| backup.verify = None)
             }
             Protection::Copies => self.copies = None,

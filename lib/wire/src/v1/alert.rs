@@ -1,43 +1,44 @@
-//! The receivers of alerts, and silences. See docs/reference/alerts.md.
+//! Alert receivers and silences. See docs/reference/alerts.md.
 
 use super::endpoint::{Endpoint, Method};
 use super::status::Severity;
 use crate::define::with_schema::{objects, words};
 
 pub const RECEIVERS: Endpoint<Vec<Receiver>> =
-    Endpoint::new(Method::Get, "/receivers", "Lists the receivers of alerts, by name.");
+    Endpoint::new(Method::Get, "/receivers", "Lists the alert receivers, by name.");
 
 pub const ADD_RECEIVER: Endpoint<AddedReceiver, (), NewReceiver> = Endpoint::new(
     Method::Post,
     "/receivers",
-    "Adds a receiver of alerts. No other answer has its signing key, and none has its URL.",
+    "Adds an alert receiver. Only this response contains its signing key, and no response \
+     contains its URL.",
 )
 .status(201);
 
 pub const REMOVE_RECEIVER: Endpoint = Endpoint::new(
     Method::Delete,
     "/receivers/{name}",
-    "Removes a receiver, with the messages that wait for it.",
+    "Removes a receiver and its queued messages.",
 );
 
 pub const TEST_RECEIVER: Endpoint = Endpoint::new(
     Method::Post,
     "/receivers/{name}/test",
-    "Makes the leader send a test message, and fails unless the receiver takes it.",
+    "Makes the leader send a test message, and fails unless the receiver accepts it.",
 );
 
 pub const SILENCES: Endpoint<Vec<Silence>> =
-    Endpoint::new(Method::Get, "/silences", "Lists the silences that last, by their end.");
+    Endpoint::new(Method::Get, "/silences", "Lists the active silences, by end time.");
 
-pub const ADD_SILENCE: Endpoint<AddedSilence, (), NewSilence> =
-    Endpoint::new(Method::Post, "/silences", "Keeps some conditions from being sent for a while.")
-        .status(201);
+pub const ADD_SILENCE: Endpoint<AddedSilence, (), NewSilence> = Endpoint::new(
+    Method::Post,
+    "/silences",
+    "Mutes the alerts for some conditions for a period of time.",
+)
+.status(201);
 
-pub const REMOVE_SILENCE: Endpoint = Endpoint::new(
-    Method::Delete,
-    "/silences/{id}",
-    "Ends the silence with this id, or with this beginning of an id.",
-);
+pub const REMOVE_SILENCE: Endpoint =
+    Endpoint::new(Method::Delete, "/silences/{id}", "Ends the silence with this id or id prefix.");
 
 words! {
     /// The kind of request that a receiver expects. A `heartbeat` gets no alerts, but a request at
@@ -58,12 +59,12 @@ objects! {
         /// A user and a password in it are sent as basic authentication.
         #[serde(rename = "URL")]
         url: String,
-        /// The default is the word of its type.
+        /// The default is the name of its type.
         name: Option<String>,
         /// The default follows from the URL, and is otherwise `webhook`.
         r#type: Option<ReceiverType>,
-        /// What messages call this cluster. The default is Shoal in titles, and the beginning of
-        /// its id in fields for programs.
+        /// The name of this cluster in messages. The default is Shoal in titles, and a prefix of
+        /// its id in machine-readable fields.
         cluster: Option<String>,
         /// Conditions below it are not sent. The default is `warning`.
         severity: Option<Severity>,
@@ -73,7 +74,7 @@ objects! {
         interval_seconds: Option<u64>,
     }
     omitempty {
-        /// Alerts also have what tasks and other programs have said, which may hold passwords.
+        /// Include log excerpts in alerts. They may contain passwords.
         quotes: bool,
     }
 
@@ -85,7 +86,7 @@ objects! {
         key: String,
     }
 
-    /// A receiver of alerts.
+    /// An alert receiver.
     pub struct Receiver {
         name: String,
         r#type: ReceiverType,
@@ -97,11 +98,11 @@ objects! {
         wait_seconds: Option<u64>,
         /// Null unless it is a heartbeat.
         interval_seconds: Option<u64>,
-        /// Whether its alerts have what tasks and other programs have said.
+        /// Whether its alerts include log excerpts.
         quotes: bool,
-        /// The messages that it has not taken yet.
+        /// The messages that are not delivered yet.
         queued: u64,
-        /// When it last took a message. Heartbeats and tests don't count.
+        /// When it last accepted a message. Heartbeats and tests don't count.
         delivered_at: Option<String>,
         /// Since when its requests fail.
         failing_since: Option<String>,
@@ -111,10 +112,10 @@ objects! {
 
     /// A silence to add.
     pub struct NewSilence {
-        /// A kind of condition, such as `node_down`. Null stands for all.
+        /// A kind of condition, such as `node_down`. Null matches all.
         kind: Option<String>,
-        /// The name of a subject or of its stack, in which a `*` at the end stands for any text.
-        /// Null stands for all.
+        /// The name of a subject or of its stack, in which a `*` at the end matches any text. Null
+        /// matches all.
         subject: Option<String>,
         /// How long it lasts: at least a second, and at most 366 days.
         seconds: u64,
@@ -127,7 +128,7 @@ objects! {
         id: String,
     }
 
-    /// Keeps the beginning of some conditions from being sent.
+    /// Mutes the alerts for some conditions.
     pub struct Silence {
         #[serde(rename = "ID")]
         id: String,

@@ -1,19 +1,24 @@
-//! What admins allow stacks beyond what every deployer may set. See docs/reference/deployers.md.
+//! Exceptions: what admins allow stacks beyond what every deployer may set. See
+//! docs/reference/deployers.md.
 
 use super::endpoint::{Endpoint, Method};
 use crate::define::with_schema::{objects, words};
 
-pub const ALLOWANCES: Endpoint<Vec<Allowance>> =
-    Endpoint::new(Method::Get, "/allowances", "Lists what admins have allowed stacks.");
+pub const ALLOWANCES: Endpoint<Vec<Allowance>> = Endpoint::new(
+    Method::Get,
+    "/allowances",
+    "Lists the exceptions that admins have granted to stacks.",
+);
 
 pub const CHANGE_ALLOWANCE: Endpoint<ChangedAllowance, (), AllowanceChange> = Endpoint::new(
     Method::Post,
     "/allowances",
-    "Allows the deployers of some stacks to use things that are not theirs, or takes that back.",
+    "Grants or revokes exceptions, which let the deployers of some stacks use resources outside \
+     of those stacks.",
 );
 
 words! {
-    /// What kind of thing a stack is allowed.
+    /// The kind of resource that an exception covers.
     pub enum AllowedKind {
         Bind = "bind",
         Network = "network",
@@ -27,9 +32,9 @@ words! {
 }
 
 objects! {
-    /// What some stacks are allowed.
+    /// The exceptions that an admin has granted to some stacks.
     pub struct Allowance {
-        /// The name of a stack, or the beginning of names followed by `*`.
+        /// The name of a stack, or a prefix followed by `*`.
         stacks: String,
         allowed: Vec<Allowed>,
     }
@@ -46,9 +51,9 @@ objects! {
         secret: Option<String>,
     }
 
-    /// A change of what some stacks are allowed.
+    /// A change to the exceptions of some stacks.
     pub struct AllowanceChange {
-        /// The name of a stack, or the beginning of names followed by `*`.
+        /// The name of a stack, or a prefix followed by `*`.
         stacks: String,
         /// Each replaces an entry of the same kind and name.
         allow: Vec<Allowed>,

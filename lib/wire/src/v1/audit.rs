@@ -15,22 +15,27 @@ pub const AUDIT: Endpoint<Lines<AuditLine>, AuditQuery> = Endpoint::new(
 pub const AUDIT_STATUS: Endpoint<AuditStatus> = Endpoint::new(
     Method::Get,
     "/audit/status",
-    "Says whether the managers record, what each of them keeps, and how far it has sent that.",
+    "Shows whether audit logging is on, what each manager stores, and how far it has delivered \
+     its records.",
 );
 
-pub const START_AUDIT: Endpoint =
-    Endpoint::new(Method::Post, "/audit/start", "Makes the managers record, also without users.");
+pub const START_AUDIT: Endpoint = Endpoint::new(
+    Method::Post,
+    "/audit/start",
+    "Turns audit logging on, even if the cluster has no users.",
+);
 
 pub const STOP_AUDIT: Endpoint = Endpoint::new(
     Method::Post,
     "/audit/stop",
-    "Makes the managers record nothing but changes of the audit log and of who may log in.",
+    "Turns audit logging off, except for changes to the audit log and to who may log in.",
 );
 
 pub const ADD_AUDIT_RECEIVER: Endpoint<AddedAuditReceiver, (), NewAuditReceiver> = Endpoint::new(
     Method::Post,
     "/audit/receivers",
-    "Makes every manager send its audit records to a server. No other answer has the signing key.",
+    "Makes every manager send its audit records to a server. Only this response contains the \
+     signing key.",
 )
 .status(201);
 
@@ -52,16 +57,16 @@ pub struct AuditQuery {
     pub since: Option<String>,
     /// Leave out records after this time. It also ends `follow`.
     pub until: Option<String>,
-    /// Of the past records, only the newest so many, at most 10000. The default is all.
+    /// Return only this many of the newest past records, at most 10000. The default is all.
     pub tail: Option<usize>,
-    /// Go on with new records.
+    /// Continue to stream new records.
     #[serde(default)]
     pub follow: bool,
     /// Only records of the user or token with this name, or with this subject at a provider.
     pub user: Option<String>,
     /// Only records about this stack and its objects.
     pub stack: Option<String>,
-    /// Only records about the object with this name. That of a service also stands for its tasks.
+    /// Only records about the object with this name. A service's name also matches its tasks.
     pub object: Option<String>,
     /// Only records whose action contains this text.
     pub action: Option<String>,
@@ -74,7 +79,7 @@ pub struct AuditQuery {
 #[serde(tag = "Type", content = "Value", rename_all = "snake_case")]
 pub enum AuditLine {
     Record(Box<AuditRecord>),
-    /// The records of this manager are missing. With `follow` it is asked again.
+    /// The records of this manager are missing. With `follow` it is retried.
     Silent(SilentNode),
     /// All past records have been sent. Without `follow` this is the last line.
     Synced,
@@ -95,8 +100,8 @@ words! {
         Log = "log",
     }
 
-    /// How an action has ended. After `begun`, a second record tells. With `unknown` it may have
-    /// taken effect.
+    /// The outcome of an action. After `begun`, a second record has the final outcome. With
+    /// `unknown`, the action may have taken effect.
     pub enum AuditOutcome {
         Unknown = "unknown",
         Begun = "begun",
@@ -105,15 +110,15 @@ words! {
         Refused = "refused",
     }
 
-    /// The way by which a request has reached its manager: a unix socket, also through ssh; the
-    /// port for people; or a listener of the daemon's own `--host` on TCP.
+    /// How a request reached its manager: through a unix socket, also over ssh; the access port; or
+    /// a TCP listener of the daemon's own `--host`.
     pub enum AuditVia {
         Socket = "socket",
         Port = "port",
         Tcp = "tcp",
     }
 
-    /// A journal of a manager. Each has its own room on the disk.
+    /// A journal of a manager. Each has its own limit on disk space.
     pub enum AuditJournal {
         Actions = "actions",
         Excess = "excess",
@@ -139,7 +144,7 @@ objects! {
         outcome: AuditOutcome,
     }
     omitempty {
-        /// The user or token; on a socket, the unix user. Absent for a stranger.
+        /// The user or token; on a socket, the unix user. Absent for an unauthenticated client.
         user: Option<String>,
         /// Who the user is at the provider of the login.
         subject: Option<String>,
@@ -158,7 +163,7 @@ objects! {
         /// Set in a summary: the number of records that it stands for. It has only the fields in
         /// which they agree.
         count: Option<u64>,
-        /// The id of the record that told of the beginning.
+        /// The id of the record with the outcome `begun` for the same action.
         #[serde(rename = "BegunID")]
         begun_id: Option<String>,
     }
@@ -185,7 +190,7 @@ objects! {
     pub struct AuditManager {
         name: String,
         journals: Vec<AuditJournalUsage>,
-        /// The records that its disk has not taken since its daemon started.
+        /// The number of records that could not be written to disk since its daemon started.
         lost: u64,
         /// Why the last write has failed.
         problem: Option<String>,
@@ -201,7 +206,7 @@ objects! {
         oldest: Option<String>,
     }
 
-    /// How far one manager has come with one receiver.
+    /// The delivery progress from one manager to one receiver.
     pub struct AuditDelivery {
         receiver: String,
         /// The receiver has all records up to this time.

@@ -9,19 +9,21 @@ use crate::docker::task_spec::Platform;
 pub const PLAN_BUILDS: Endpoint<Vec<BuildPlan>, (), WantedBuilds> = Endpoint::new(
     Method::Post,
     "/builds/plan",
-    "Tells for which platforms each image is to be built, and on which nodes. It changes nothing.",
+    "Shows for which platforms each image is to be built, and on which nodes. It changes nothing.",
 );
 pub const BUILDER_TUNNEL: Endpoint<(), BuildQuery> = Endpoint::new(
     Method::Post,
     "/builders/{name}/tunnel",
-    "Turns the connection into a tunnel to the routes for builds of a manager, or of a worker with the label `shoal.builder`.",
+    "Turns the connection into a tunnel to the build endpoints of a manager, or of a worker with \
+     the label `shoal.builder`.",
 )
 .status(101)
 .headers(&[("Upgrade", "Must be `tcp`.")]);
 pub const COMBINE: Endpoint<Combined, BuildQuery, Combination> = Endpoint::new(
     Method::Post,
     "/images/combine",
-    "Brings images that nodes have built to this manager, and makes one image with all their platforms.",
+    "Copies images that nodes have built to this manager, and combines them into one \
+     multi-platform image.",
 );
 
 objects! {
@@ -37,8 +39,8 @@ objects! {
     } omitempty {
         /// Another node of the same platform may build it, if this one is short of memory.
         may_move: bool,
-        /// The repository of its image, such as `docker.io/library/web`. The plan goes by the
-        /// memory of earlier builds that had this in their parameter `measuredas`.
+        /// The repository of its image, such as `docker.io/library/web`. The plan uses the memory
+        /// usage of earlier builds that had this value in their parameter `measuredas`.
         measured_as: Option<String>,
     }
 
@@ -54,7 +56,7 @@ objects! {
 
     /// How an image is built.
     pub struct BuildPlan {
-        /// Empty if the daemon builds the image as it was asked for, all by itself.
+        /// Empty if the daemon builds the whole image locally, as requested.
         parts: Vec<BuildPart>,
         /// One for each platform that is left out.
         warnings: Vec<String>,
@@ -77,7 +79,7 @@ objects! {
         name: String,
     }
 
-    /// The parts of an image for several platforms.
+    /// The per-platform images to combine into a multi-platform image.
     pub struct Combination {
         /// The digest of each platform's manifest.
         manifests: Vec<String>,

@@ -11,13 +11,14 @@ pub const LIST: Endpoint<Vec<Certificate>> =
 pub const RENEW: Endpoint = Endpoint::new(
     Method::Post,
     "/certificates/{name}/renew",
-    "Makes the certificate of a host due now, and ends its back-off.",
+    "Renews the certificate of a host now, and resets its back-off.",
 );
 
 pub const ROTATE: Endpoint<Rotated, RotateQuery> = Endpoint::new(
     Method::Post,
     "/certificates/rotate",
-    "Replaces keys that a former manager may have kept. The certificates of sites follow: see `Rotating` in their list.",
+    "Replaces keys that a former manager may have kept. Site certificates are then reissued: see \
+     `Rotating` in their list.",
 );
 
 pub const SETTINGS: Endpoint<AcmeSettings> =
@@ -29,7 +30,8 @@ pub const SET_SETTINGS: Endpoint<(), (), AcmeSettings> =
 pub const LOCAL_ROOT: Endpoint<LocalRoot> = Endpoint::new(
     Method::Get,
     "/local-root",
-    "Shows the root of the authority for private names. It exists once a route has had such a name.",
+    "Shows the root certificate of the CA for private names. It exists once a route has had such \
+     a name.",
 );
 
 /// The certificate of one host.
@@ -46,23 +48,22 @@ pub struct Certificate {
     pub issued: Option<IssuedCertificate>,
     /// The URL of the order that is under way.
     pub order: Option<String>,
-    /// The authority is not asked before this time.
+    /// The next request to the CA is not sent before this time.
     pub retry_at: Option<String>,
     /// A rotation of its key has not ended: the old certificate is still served, or not yet
     /// revoked.
     #[serde(default)]
     pub rotating: bool,
-    /// The authority has refused to revoke an old certificate in the last rotation.
+    /// The CA has refused to revoke an old certificate in the last rotation.
     #[serde(default)]
     pub unrevoked: bool,
-    /// Until the first certificate is issued, ingress nodes show one that nobody trusts.
+    /// Until the first certificate is issued, ingress nodes serve an untrusted temporary one.
     #[serde(default)]
     pub temporary: bool,
 }
 
 words! {
-    /// The key of the `account` at the ACME authority, the keys of all `sites`, or the
-    /// `local-root`.
+    /// The key of the `account` at the ACME CA, the keys of all `sites`, or the `local-root`.
     pub enum KeyKind {
         Account = "account",
         Sites = "sites",
@@ -100,7 +101,7 @@ pub struct IssuedCertificate {
     pub chain: String,
 }
 
-/// The root of the local authority.
+/// The root certificate of the local CA.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LocalRoot {
@@ -112,10 +113,10 @@ pub struct LocalRoot {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AcmeSettings {
-    /// The URL of the authority's directory. The default is Let's Encrypt's.
+    /// The URL of the CA's ACME directory. The default is Let's Encrypt's.
     pub directory: Option<String>,
-    /// Roots in PEM that the directory's server, the DNS hook and a provider's API may have,
-    /// besides the machine's.
+    /// Root certificates in PEM that are trusted for the ACME server, the DNS hook and a provider's
+    /// API, in addition to the machine's.
     pub directory_roots: Option<String>,
     pub email: Option<String>,
     pub profile: Option<String>,
@@ -123,7 +124,7 @@ pub struct AcmeSettings {
     pub binding: Option<NamedKey>,
     #[serde(rename = "DNS")]
     pub dns: Option<DnsSettings>,
-    /// The leader does not fetch an HTTP challenge itself before it tells the authority.
+    /// The leader does not verify an HTTP challenge itself before it asks the CA to validate it.
     pub skip_check: bool,
 }
 
@@ -138,8 +139,8 @@ pub struct NamedKey {
     pub secret: String,
 }
 
-/// The provider of DNS, for DNS-01 and the records of routes: `Cloudflare`, `Hetzner`, `Server`
-/// with `Key`, or `Hook`.
+/// The DNS provider, for DNS-01 and the records of routes: `Cloudflare`, `Hetzner`, `Server` with
+/// `Key`, or `Hook`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct DnsSettings {
@@ -161,6 +162,6 @@ pub struct DnsSettings {
     pub hook_secret: Option<String>,
     /// The time that a record needs to reach all of the zone's servers. The default is 60.
     pub wait_seconds: Option<u64>,
-    /// All names are proved through DNS, and not only wildcards.
+    /// All names are validated through DNS, and not only wildcards.
     pub all: bool,
 }

@@ -22,7 +22,7 @@ pub const UPDATE_CONFIG: Endpoint<(), VersionQuery, DockerObject> = Endpoint::ne
 )
 .status(200);
 pub const TOKENS: Endpoint<TokenStates> =
-    Endpoint::new(Method::Get, "/tokens", "Tells whether the join tokens can still be used.");
+    Endpoint::new(Method::Get, "/tokens", "Shows whether the join tokens can still be used.");
 pub const ROTATE_TOKEN: Endpoint<NewToken, RotateTokenQuery> =
     Endpoint::new(Method::Post, "/tokens/rotate", "Replaces the join token of one role.");
 pub const CREATE_TOKEN: Endpoint<NewToken, CreateTokenQuery> = Endpoint::new(
@@ -143,7 +143,7 @@ pub struct StateSummary {
     pub secrets: usize,
     /// The names of the managers that become workers.
     pub demoted: Vec<String>,
-    /// The names of the previews. The time of each begins anew, and is at least a day.
+    /// The names of the previews. The lifetime of each starts again, and is at least a day.
     #[serde(default)]
     pub previews: Vec<String>,
 }

@@ -9,7 +9,7 @@ use crate::docker::value::Sensitive;
 pub const INSPECT: Endpoint<ClusterBackups> = Endpoint::new(
     Method::Get,
     "/swarm/backups",
-    "Shows how the cluster's state is backed up, and how that went.",
+    "Shows the backup settings for the cluster's state, and the latest results.",
 );
 pub const SET_POLICY: Endpoint<(), (), ClusterBackupPolicy> = Endpoint::new(
     Method::Put,
@@ -19,22 +19,24 @@ pub const SET_POLICY: Endpoint<(), (), ClusterBackupPolicy> = Endpoint::new(
 pub const TURN_OFF: Endpoint = Endpoint::new(
     Method::Delete,
     "/swarm/backups/policy",
-    "Ends the backups of the cluster's state. The repository stays.",
+    "Turns off backups of the cluster's state. The repository is kept.",
 );
 pub const BACK_UP: Endpoint<(), (), NewBackup> = Endpoint::new(
     Method::Post,
     "/swarm/backups",
-    "Begins a backup of the cluster's state by its settings.",
+    "Starts a backup of the cluster's state with the stored settings.",
 );
 pub const CHECK: Endpoint<(), (), NewBackup> = Endpoint::new(
     Method::Post,
     "/swarm/backups/checks",
-    "Begins a check of the repository with the cluster's state, and a rehearsal of its last backup.",
+    "Starts a check of the repository with the cluster's state, and a restore test of its last \
+     backup.",
 );
 pub const ACCEPT: Endpoint = Endpoint::new(
     Method::Post,
     "/swarm/backups/accept",
-    "Tells a restored cluster that it is the real one. Any other takes the repository with its state as it is now.",
+    "Marks a restored cluster as production. On any other cluster, it accepts the current content \
+     of the repository with the cluster's state.",
 );
 pub const RESTORE: Endpoint<StateSummary, RestoreQuery, StateSource> = Endpoint::new(
     Method::Post,
@@ -48,32 +50,32 @@ objects! {
         policy: Option<ClusterBackupPolicy>,
         /// The id of the backup that is due or running.
         running_backup: Option<String>,
-        /// The last backup that has worked.
+        /// The last successful backup.
         last_backup: Option<FinishedBackup>,
         /// The last backup, if it has failed.
         failed_backup: Option<FailedBackup>,
         /// The checks of the repository.
         checks: RepositoryChecks,
-        /// The id of the rehearsal that was asked for, until it ends.
+        /// The id of the requested restore test, until it ends.
         running_rehearsal: Option<String>,
-        /// When a backup was last read back and found sound.
+        /// When a backup was last verified by a restore test.
         proved_at: Option<String>,
-        /// The last rehearsal, if it has failed.
+        /// The last restore test, if it has failed.
         failed_rehearsal: Option<FailedBackup>,
     }
 
     /// Where and when the cluster's state is backed up. Without any `Keep…`, no backup is ever
     /// removed.
     pub struct ClusterBackupPolicy {
-        /// A repository of restic that no volume uses: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`,
+        /// A restic repository that no volume uses: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`,
         /// `rest:URL`, or a path on the leader.
         to: String,
     } omitempty {
         /// The name of the secret with the repository's credentials. The default is
         /// `cluster-backup`.
         secret: Option<String>,
-        /// Five fields of cron in UTC, `@daily` or `@every 90m`. Without it, backups are made only
-        /// on request.
+        /// A five-field cron expression in UTC, `@daily` or `@every 90m`. Without it, backups are
+        /// made only on request.
         schedule: Option<String>,
         keep_last: u32,
         keep_hourly: u32,
@@ -86,8 +88,7 @@ objects! {
         /// The time between two checks of the repository; zero: only on request. The default is a
         /// week.
         check_every_ms: Option<u64>,
-        /// The time between two rehearsals of a restore; zero: only on request. The default is a
-        /// day.
+        /// The interval between restore tests; zero: only on request. The default is a day.
         verify_every_ms: Option<u64>,
     }
 
@@ -97,7 +98,7 @@ objects! {
         from: String,
         /// The content of the secret that opens it.
         credentials: Sensitive,
-        /// The id of restic's snapshot, or its start. The default is the newest.
+        /// The id of the restic snapshot, or a prefix of it. The default is the newest.
         snapshot: Option<String>,
     }
 }

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 pub const NODE_DISK: Endpoint<NodeDisk> = Endpoint::new(
     Method::Get,
     "/nodes/{name}/disk",
-    "Measures what fills the disk of a node. It visits every file of the volumes, so it may take minutes.",
+    "Measures the disk usage of a node. It visits every file of the volumes, so it may take \
+     minutes.",
 );
 
 /// `POST /shoal/v1/nodes/{name}/prune`
@@ -53,7 +54,7 @@ pub struct NodeDisk {
     pub largest: Vec<DiskItem>,
 }
 
-/// The space that one kind takes.
+/// The disk space that one kind of data uses.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct DiskShare {

@@ -6,13 +6,13 @@ use crate::define::with_schema::{objects, words};
 pub const RECORDS: Endpoint<DnsRecords> = Endpoint::new(
     Method::Get,
     "/ingress/dns",
-    "Lists the names of the routes with their DNS records, and shows the settings for those.",
+    "Lists the host names of the routes with their DNS records, and shows the DNS settings.",
 );
 
 pub const UPDATE: Endpoint<(), (), DnsRecordsUpdate> = Endpoint::new(
     Method::Post,
     "/ingress/dns/update",
-    "Turns the DNS records of the routes' names on or off, or changes their settings.",
+    "Turns managed DNS records for the routes' host names on or off, or changes their settings.",
 );
 
 pub const ADOPT: Endpoint = Endpoint::new(
@@ -22,10 +22,10 @@ pub const ADOPT: Endpoint = Endpoint::new(
 );
 
 words! {
-    /// A name is `pending` until the leader has looked at its records or changed them, and
-    /// `waiting` while there is no address to publish. A `taken` name has other records, an `alias`
-    /// leads to another name of the routes, an `unused` one has no route any more, and one that is
-    /// `outside` is in none of the provider's zones.
+    /// A name is `pending` until the leader has checked or changed its records, and `waiting` while
+    /// there is no address to publish. A `taken` name has other records, an `alias` points to
+    /// another name of the routes, an `unused` one has no route any more, and one that is `outside`
+    /// is in none of the provider's zones.
     pub enum DnsNameState {
         Pending = "pending",
         Published = "published",
@@ -42,14 +42,14 @@ words! {
 objects! {
     /// The DNS records of the routes' names.
     pub struct DnsRecords {
-        /// Whether the leader keeps the records.
+        /// Whether the leader manages the records.
         enabled: bool,
         /// How long resolvers keep a record. It is never less than the provider allows.
         #[serde(rename = "TTLSeconds")]
         ttl_seconds: u64,
         /// How long a name keeps its records after its last route.
         keep_seconds: u64,
-        /// Whether floating addresses take the place of the nodes' addresses.
+        /// Whether floating IPs are published instead of the nodes' addresses.
         floating: bool,
         /// The names that are left to the user.
         ignored: Vec<String>,
@@ -67,7 +67,7 @@ objects! {
         state: DnsNameState,
         /// The addresses in the records that are the cluster's.
         addresses: Vec<String>,
-        /// Why it has that state, in words that follow the name.
+        /// Why it has that state, as a phrase that follows the name.
         note: String,
         /// Why the last attempt has failed. It quotes the provider.
         error: Option<String>,
@@ -81,7 +81,7 @@ objects! {
         ttl_seconds: Option<u64>,
         /// At most a year. The default is 3600.
         keep_seconds: Option<u64>,
-        /// Whether floating addresses take the place of the nodes' addresses. The default is true.
+        /// Whether floating IPs are published instead of the nodes' addresses. The default is true.
         floating: Option<bool>,
         /// Names to leave to the user, with the records that they have. `*.example.com` also stands
         /// for the names that it covers.

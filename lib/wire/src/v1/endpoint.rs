@@ -25,13 +25,13 @@ pub struct Operation {
     pub path: &'static str,
     /// What the route does, for the reference.
     pub summary: &'static str,
-    /// The status of a successful answer.
+    /// The status of a successful response.
     pub status: u16,
     /// The request headers that it reads, each with its description.
     pub headers: &'static [(&'static str, &'static str)],
 }
 
-/// A route with the types of its answer, its query and its body. `()` stands for "none".
+/// A route with the types of its response, its query and its body. `()` stands for "none".
 #[derive(Debug)]
 pub struct Endpoint<Answer = (), Query = (), Body = ()> {
     pub operation: Operation,
@@ -39,7 +39,7 @@ pub struct Endpoint<Answer = (), Query = (), Body = ()> {
 }
 
 impl<Answer, Query, Body> Endpoint<Answer, Query, Body> {
-    /// A route that answers with status 200, or with 204 if its answer is `()`.
+    /// A route that responses with status 200, or with 204 if its response is `()`.
     pub const fn new(method: Method, path: &'static str, summary: &'static str) -> Self {
         let status = if size_of::<Answer>() == 0 { 204 } else { 200 };
         let operation = Operation { method, path, summary, status, headers: &[] };
@@ -70,7 +70,7 @@ pub struct DockerObject(pub serde_json::Map<String, serde_json::Value>);
 #[schemars(inline, extend("contentMediaType" = "application/octet-stream"))]
 pub struct Binary(#[schemars(with = "String")] pub Vec<u8>);
 
-/// An answer that does not end, with one JSON value of type `T` on each line.
+/// A streaming response, with one JSON value of type `T` on each line.
 pub struct Lines<T>(pub T);
 
 impl<T: JsonSchema> JsonSchema for Lines<T> {

@@ -30,7 +30,7 @@ pub enum ErrorCode {
     NotFound,
     /// This node does not have the image. A pull may help.
     NoSuchImage,
-    /// The name is taken.
+    /// The name is already in use.
     AlreadyExists,
     /// The object has changed since it was read. Read it again, and repeat the change.
     OutOfDate,
@@ -56,9 +56,9 @@ pub enum ErrorCode {
     OutcomeUnknown,
     /// Docker has this feature, and Shoal does not.
     NotImplemented,
-    /// A fault of the daemon or its machine.
+    /// An internal error of the daemon or its machine.
     Internal,
-    /// It is in doubt which backup is meant. The message lists the candidates: repeat the request
+    /// It is ambiguous which backup is meant. The message lists the candidates: repeat the request
     /// with a choice.
     ChoiceNeeded,
     /// The change would stop tasks that have data, lose data, or open something to the internet.

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 pub const EVENTS: Endpoint<Lines<EventLine>, EventsQuery> = Endpoint::new(
     Method::Get,
     "/events",
-    "Lists past events, oldest first, and can follow new ones. A manager asks all nodes. Any other daemon tells its own.",
+    "Lists past events, oldest first, and can follow new ones. A manager queries all nodes. Any \
+     other daemon returns only its own events.",
 );
 
 /// The largest [`EventsQuery::tail`].
@@ -23,9 +24,9 @@ pub struct EventsQuery {
     pub since: Option<String>,
     /// Leave out events after this time. It also ends `follow`.
     pub until: Option<String>,
-    /// Of the past events, only the newest so many, at most 2000. The default is all.
+    /// Return only this many of the newest past events, at most 2000. The default is all.
     pub tail: Option<usize>,
-    /// Go on with new events.
+    /// Continue to stream new events.
     #[serde(default)]
     pub follow: bool,
     /// Only events of the service with this name, and of its tasks and containers. It need not
@@ -48,7 +49,7 @@ pub struct EventsQuery {
 #[serde(tag = "Type", content = "Value", rename_all = "snake_case")]
 pub enum EventLine {
     Event(Box<Event>),
-    /// The events of this node are missing. With `follow` it is asked again.
+    /// The events of this node are missing. With `follow` it is retried.
     Silent(SilentNode),
     /// All past events have been sent. Without `follow` this is the last line.
     Synced,
@@ -105,7 +106,7 @@ pub enum Tone {
     Bad,
 }
 
-/// A node whose part of an answer is missing or cut off.
+/// An unreachable node, whose part of a response is missing or truncated.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct SilentNode {

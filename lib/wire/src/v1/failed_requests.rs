@@ -25,7 +25,7 @@ pub struct RequestsQuery {
     pub route: Option<String>,
     /// Only paths that begin with this text. It finds only requests whose paths the caller may see.
     pub path: Option<String>,
-    /// Only answers with this status.
+    /// Only responses with this status.
     pub status: Option<u16>,
     /// The id of one request.
     pub id: Option<String>,
@@ -62,11 +62,11 @@ pub struct RequestGroup {
     /// The path, with `*` for each part that looks like an id. It is null if the caller may not see
     /// paths, or the route keeps none.
     pub path: Option<String>,
-    /// It is null if the client left before an answer.
+    /// It is null if the client left before the response.
     pub status: Option<u16>,
     /// Such as `the task was killed for lack of memory`. The wording may change between versions.
     pub reason: String,
-    /// It includes the requests of a flood that were only counted.
+    /// It includes the requests of a burst that were counted but not stored.
     pub count: u64,
     /// When the oldest request began.
     pub first: String,
@@ -74,8 +74,8 @@ pub struct RequestGroup {
     pub requests: Vec<FailedRequest>,
 }
 
-/// `failed` is a status of 5xx or no whole answer, `slow` a good answer that came late, and
-/// `refused` a status of 4xx.
+/// `failed` is a 5xx status or an incomplete response, `slow` a successful but late response, and
+/// `refused` a 4xx status.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]

@@ -1,4 +1,4 @@
-//! Moving a project in from the Docker daemons that run beside the nodes. `{name}` is the name of
+//! Migrating a project from the Docker daemons that run beside the nodes. `{name}` is the name of
 //! the Compose project or of the Swarm's stack, and of the stack that it becomes.
 //!
 //! Nodes also send these types to each other, so a field that is added needs a default.
@@ -13,10 +13,10 @@ pub const EXISTING_DATA: Endpoint<ExistingData, (), WantedVolumes> = Endpoint::n
     "/stacks/{name}/existing-data",
     "Asks the nodes for data, in Shoal or in Docker, that the new volumes of a stack would not get.",
 );
-pub const SURVEY: Endpoint<Vec<DockerSurvey>, (), SurveyRequest> = Endpoint::new(
+pub const SCAN: Endpoint<Vec<DockerSurvey>, (), SurveyRequest> = Endpoint::new(
     Method::Post,
     "/docker-projects/{name}/survey",
-    "Asks each node what its Docker has of a project.",
+    "Asks each node which Docker objects of a project it has.",
 );
 pub const TAKE_IMAGE: Endpoint<TakenImage, (), DockerImage> = Endpoint::new(
     Method::Post,
@@ -31,26 +31,26 @@ pub const READ_SECRET: Endpoint<SecretContent, (), SecretPlace> = Endpoint::new(
 pub const STEP: Endpoint<(), (), MoveStep> = Endpoint::new(
     Method::Post,
     "/docker-projects/{name}/step",
-    "Has a node stop its part of a project, or start it again. Each step can be repeated.",
+    "Has a node stop its part of a project, or start it again. Each step is idempotent.",
 );
 
 words! {
-    /// What the source of a mount is. `empty` and `folder` are folders on the node's own disks.
+    /// What the source of a mount is. `empty` and `folder` are directories on the node's own disks.
     /// `device` is a volume that mounts a disk or a path. `system` is a socket, a device file or a
     /// path of the operating system.
     pub enum MountContent {
         Empty = "empty",
-        Folder = "folder",
+        Directory = "folder",
         File = "file",
         Device = "device",
         Shared = "shared",
         System = "system",
     }
 
-    /// `save` notes on the node how the project runs. `stop` ends services, so that no reboot
-    /// starts them. `hand_over` notes that the newest data is Shoal's from now on. `resume` starts
-    /// what was saved. `finish` notes that the stack was deployed. `wind_down` comes before `stop`,
-    /// and ends a Swarm's tasks with data without a time limit.
+    /// `save` records on the node how the project runs. `stop` stops services, so that a reboot
+    /// does not start them. `hand_over` records that Shoal has the newest data from now on.
+    /// `resume` starts what was saved. `finish` records that the stack was deployed. `wind_down`
+    /// comes before `stop`, and stops the Swarm tasks that have data, without a time limit.
     pub enum MoveAction {
         Save = "save",
         Stop = "stop",
@@ -64,9 +64,9 @@ words! {
     /// Swarm has. For a `secret`, it runs a service for a moment.
     pub enum SecretSource { Task = "task", Secret = "secret", Config = "config" }
 
-    /// Where data was found: in a folder, such as that of a Docker volume, or in a local volume of
-    /// Shoal. A `stamped_volume` is or was a volume of a cluster.
-    pub enum DataKind { Folder = "folder", Volume = "volume", StampedVolume = "stamped_volume" }
+    /// Where data was found: in a directory, such as that of a Docker volume, or in a local volume
+    /// of Shoal. A `stamped_volume` is or was a volume of a cluster.
+    pub enum DataKind { Directory = "folder", Volume = "volume", StampedVolume = "stamped_volume" }
 }
 
 objects! {
@@ -78,7 +78,7 @@ objects! {
         name: String,
         service: String,
         target: String,
-        /// The absolute path of the project's folder that the volume stands for.
+        /// The absolute path of the project's directory that the volume stands for.
         path: Option<String>,
     }
 
@@ -94,19 +94,19 @@ objects! {
         volume: String,
         node: String,
         kind: DataKind,
-        /// The folder. A deployer gets it only if the stack may bind it.
+        /// The directory. It is shown to a deployer only if the stack may bind it.
         path: Option<String>,
         /// A container of the project runs on it in Docker.
         in_use: bool,
         /// Any running container of Docker can write it.
         has_writer: bool,
-        /// Docker has had it since a move copied it, so the cluster's volume is out of date.
+        /// Docker has used it since a migration copied it, so the cluster's volume is out of date.
         newer: bool,
     }
 
-    /// What a survey does besides listing the project.
+    /// What an inventory of a Docker project collects besides listing the project.
     pub struct SurveyRequest {
-        /// The folders whose sizes are wanted.
+        /// The directories to measure.
         measure: Vec<String>,
         /// What to take fingerprints of, by the id of the container.
         compare: BTreeMap<String, WantedPrints>,
@@ -139,7 +139,8 @@ objects! {
         variables: BTreeMap<String, String>,
     }
 
-    /// What one node's Docker has of a project, or had before it was stopped for the move.
+    /// An inventory of a project in one node's Docker, as it is or as it was before it was stopped
+    /// for the migration.
     pub struct DockerSurvey {
         #[serde(rename = "NodeID")]
         node_id: String,
@@ -159,11 +160,11 @@ objects! {
         saved_in: Option<String>,
         /// The step `hand_over` was taken, and no container has started since.
         handed_over: bool,
-        /// The bytes in each folder that was to be measured.
+        /// The size in bytes of each directory that was to be measured.
         sizes: BTreeMap<String, u64>,
         /// By the id of each container that was to be compared.
         prints: BTreeMap<String, Fingerprints>,
-        /// The room in Shoal's data root.
+        /// The free disk space in Shoal's data root.
         free_bytes: u64,
     }
 
@@ -176,7 +177,7 @@ objects! {
         /// It is a task of a Swarm.
         task: bool,
         running: bool,
-        /// It runs, or did until the move stopped it.
+        /// It runs, or did until the migration stopped it.
         was_running: bool,
         /// Docker no longer has it.
         removed: bool,
@@ -242,7 +243,7 @@ objects! {
     /// The bytes of a secret or a config.
     pub struct SecretContent { data: Base64 }
 
-    /// One step of a move on one node.
+    /// One step of a migration from Docker, on one node.
     pub struct MoveStep {
         node: String,
         action: MoveAction,

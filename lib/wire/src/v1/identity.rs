@@ -5,7 +5,7 @@ use crate::define::with_schema::{objects, words};
 use std::collections::BTreeMap;
 
 pub const USERS: Endpoint<Vec<Identity>> =
-    Endpoint::new(Method::Get, "/users", "Lists all identities but the tokens, by name.");
+    Endpoint::new(Method::Get, "/users", "Lists all identities except tokens, by name.");
 
 pub const USER: Endpoint<Identity> =
     Endpoint::new(Method::Get, "/users/{name}", "Shows an identity of any kind.");
@@ -13,7 +13,8 @@ pub const USER: Endpoint<Identity> =
 pub const INVITE: Endpoint<Invitation, (), NewInvitation> = Endpoint::new(
     Method::Post,
     "/users/{name}/invitation",
-    "Makes a single-use link. With grants it creates the user, and without it replaces the user's last link.",
+    "Creates a single-use invitation link. With grants, it creates the user. Without grants, it \
+     replaces the user's previous link.",
 )
 .status(201);
 
@@ -23,7 +24,7 @@ pub const GRANT: Endpoint<Identity, (), Grant> =
 pub const REVOKE: Endpoint<Identity, (), Revocation> = Endpoint::new(
     Method::Post,
     "/users/{name}/revoke",
-    "Takes grants, or parts of them, from an identity of any kind.",
+    "Revokes grants, or parts of them, from an identity of any kind.",
 );
 
 pub const REMOVE_USER: Endpoint<(), RemoveUserQuery> = Endpoint::new(
@@ -33,12 +34,12 @@ pub const REMOVE_USER: Endpoint<(), RemoveUserQuery> = Endpoint::new(
 );
 
 pub const TOKENS: Endpoint<Vec<Identity>> =
-    Endpoint::new(Method::Get, "/access-tokens", "Lists the tokens by name, without their texts.");
+    Endpoint::new(Method::Get, "/access-tokens", "Lists the tokens by name, without their values.");
 
 pub const CREATE_TOKEN: Endpoint<CreatedToken, (), NewAccessToken> = Endpoint::new(
     Method::Post,
     "/access-tokens/{name}",
-    "Creates a token. No other answer has its text.",
+    "Creates a token. Only this response contains its value.",
 )
 .status(201);
 
@@ -49,30 +50,31 @@ pub const WHOAMI: Endpoint<Whoami> =
     Endpoint::new(Method::Get, "/whoami", "Shows who the caller is, and its grants.");
 
 pub const LOG_OUT: Endpoint =
-    Endpoint::new(Method::Post, "/logout", "Ends the certificate or session of the caller.");
+    Endpoint::new(Method::Post, "/logout", "Revokes the certificate or session of the caller.");
 
 pub const REDEEM_INVITATION: Endpoint<Whoami, (), Redemption> = Endpoint::new(
     Method::Post,
     "/login/invitation",
-    "Trades an invitation for the right to log in with a certificate. The same trade may be repeated.",
+    "Exchanges an invitation for the right to log in with a certificate. The request is \
+     idempotent.",
 );
 
 pub const BROWSER_LINK: Endpoint<BrowserLink> = Endpoint::new(
     Method::Post,
     "/browser-links",
-    "Makes a link that logs one browser in as the caller, within two minutes.",
+    "Creates a link that logs one browser in as the caller, within two minutes.",
 )
 .status(201);
 
 pub const REDEEM_LINK: Endpoint<Session, (), LinkCode> = Endpoint::new(
     Method::Post,
     "/login/link",
-    "Trades the code of a browser's link for a session of at most twelve hours.",
+    "Exchanges the code of a browser's link for a session of at most twelve hours.",
 );
 
 words! {
-    /// A `viewer` sees state and logs. A `deployer` changes and enters its stacks. An `admin` is
-    /// root.
+    /// A `viewer` sees state and logs. A `deployer` changes its stacks and runs commands in their
+    /// tasks. An `admin` is root.
     #[schemars(rename = "GrantRole")]
     pub enum Role {
         Viewer = "viewer",
@@ -80,8 +82,7 @@ words! {
         Admin = "admin",
     }
 
-    /// A `person` logs in with invitations, and `oidc` stands for those whom a provider vouches
-    /// for.
+    /// A `person` logs in with invitations, and an `oidc` user through an OpenID Connect provider.
     pub enum IdentityKind {
         Person = "person",
         Token = "token",
@@ -111,12 +112,12 @@ objects! {
         ports: Vec<String>,
     }
 
-    /// What to take from the grants that have this role and name these stacks. With hosts or ports
-    /// it takes only those.
+    /// What to revoke from the grants that have this role and name these stacks. If hosts or ports
+    /// are given, only those are revoked.
     pub struct Revocation {
-        /// Null stands for any role.
+        /// Null matches any role.
         role: Option<Role>,
-        /// None stand for any stacks.
+        /// An empty list matches any stacks.
         stacks: Vec<String>,
         hosts: Vec<String>,
         ports: Vec<String>,
@@ -162,7 +163,7 @@ objects! {
 
     /// An invitation that was made.
     pub struct Invitation {
-        /// For `shoal user login`. No other answer has it.
+        /// For `shoal user login`. Only this response contains it.
         link: String,
         expires_at: Option<String>,
     }
@@ -196,7 +197,7 @@ objects! {
         expires_at: Option<String>,
     }
 
-    /// An invitation, and what it is traded for.
+    /// An invitation, and the certificate that it is exchanged for.
     pub struct Redemption {
         /// The last part of the link.
         invitation: String,

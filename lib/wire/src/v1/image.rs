@@ -10,18 +10,18 @@ const REGISTRY_AUTH: &[(&str, &str)] =
     &[("X-Registry-Auth", "Credentials for the registry, as in Docker's API.")];
 
 pub const PUSH: Endpoint<Pushed, ImageQuery> =
-    Endpoint::new(Method::Post, "/images/push", "Brings an image to every node that is not down.");
+    Endpoint::new(Method::Post, "/images/push", "Copies an image to every node that is not down.");
 pub const PIN: Endpoint<PinnedImage, ImageQuery> = Endpoint::new(
     Method::Get,
     "/images/pin",
-    "Finds the image that a name stands for now, so that all tasks of a service run the same one. It fails if nodes \
-     have different images under the name.",
+    "Resolves an image name to a digest, so that all tasks of a service run the same one. It \
+     fails if nodes have different images under the name.",
 )
 .headers(REGISTRY_AUTH);
 pub const SECOND_COPY: Endpoint<SecondCopy> = Endpoint::new(
     Method::Get,
     "/services/{name}/second-copy",
-    "Tells whether those images of a service that no registry has are on at least two nodes.",
+    "Shows whether those images of a service that no registry has are on at least two nodes.",
 );
 pub const KEPT_CONTEXT: Endpoint<Binary, BuildQuery> = Endpoint::new(
     Method::Get,
@@ -96,7 +96,7 @@ pub enum SecondCopy {
     Missing { image: String, holder: String, progress: CopyProgress },
 }
 
-/// How far the second copy has come. `impossible` means that no other manager of the image's
+/// The progress of the second copy. `impossible` means that no other manager of the image's
 /// architecture is up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]

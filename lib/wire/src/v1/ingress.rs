@@ -1,4 +1,5 @@
-//! The ingress nodes that visitors are sent to. See docs/reference/ingress.md.
+//! The ingress nodes, which receive traffic from outside the cluster. See
+//! docs/reference/ingress.md.
 
 use super::endpoint::{Endpoint, Method};
 use crate::define::with_schema::{objects, words};
@@ -12,50 +13,49 @@ pub const INGRESS: Endpoint<Ingress> = Endpoint::new(
 pub const UPDATE: Endpoint<(), (), IngressUpdate> = Endpoint::new(
     Method::Post,
     "/ingress/update",
-    "Changes how long a node that leaves waits for its visitors to go elsewhere.",
+    "Changes how long a node that is leaving service waits for clients to move to other nodes.",
 );
 
 pub const SET_ADDRESSES: Endpoint<(), (), PublicAddresses> = Endpoint::new(
     Method::Put,
     "/ingress/nodes/{name}/addresses",
-    "Confirms the addresses at which visitors reach a node, in place of its earlier ones.",
+    "Confirms the public addresses of a node, and replaces its earlier ones.",
 );
 
 pub const LEAVE: Endpoint<Leaving, (), LeaveRequest> = Endpoint::new(
     Method::Post,
     "/ingress/nodes/{name}/leave",
-    "Takes a node out of service until its daemon has restarted. Repeat the request while the answer says `waiting`.",
+    "Takes a node out of service until its daemon has restarted. Repeat the request while the \
+     response says `waiting`.",
 );
 
-pub const RETURN: Endpoint = Endpoint::new(
-    Method::Post,
-    "/ingress/nodes/{name}/return",
-    "Lets a node that was taken out of service serve again.",
-);
+pub const RETURN: Endpoint =
+    Endpoint::new(Method::Post, "/ingress/nodes/{name}/return", "Returns a node to service.");
 
 pub const PUT_FLOATING: Endpoint<(), (), FloatingSpec> = Endpoint::new(
     Method::Put,
     "/ingress/floating/{name}",
-    "Adds the floating address that the path names, or changes what moves it. `GET /ingress` shows when a node holds it.",
+    "Adds the floating IP in the path, or changes the driver that moves it. `GET /ingress` shows \
+     when a node has it.",
 );
 
 pub const REMOVE_FLOATING: Endpoint = Endpoint::new(
     Method::Delete,
     "/ingress/floating/{name}",
-    "Removes a floating address. It is listed as `removing` until no node has it any more.",
+    "Removes a floating IP. It is listed as `removing` until no node has it any more.",
 );
 
 words! {
-    /// What makes the packets of a floating address arrive at its holder: an announcement on a
-    /// shared link, Hetzner's Cloud API, or the user's own hook.
+    /// How the packets for a floating IP are directed to the node that owns it: by an announcement
+    /// on a shared link, Hetzner's Cloud API, or the user's own hook.
     pub enum FloatingMover {
         Link = "link",
         Hetzner = "hetzner",
         Hook = "hook",
     }
 
-    /// A floating address is `pending` until it has a holder, and `moving` until its packets arrive
-    /// there.
+    /// A floating IP is `pending` until it is assigned to a node, and `moving` until its packets
+    /// arrive there.
     pub enum FloatingState {
         Pending = "pending",
         Moving = "moving",
@@ -63,9 +63,9 @@ words! {
         Removing = "removing",
     }
 
-    /// How fit a node is for visitors. Of `serving`, `drained`, `recovering`, `blocked` and
-    /// `leaving`, the nodes with the first that any node has are in service. An `idle` node runs no
-    /// proxy.
+    /// The status of an ingress node. From best to worst: `serving`, `drained`, `recovering`,
+    /// `blocked` and `leaving`. The nodes with the best status that any node has are in service. An
+    /// `idle` node runs no proxy.
     pub enum IngressStanding {
         Idle = "idle",
         Serving = "serving",
@@ -76,8 +76,8 @@ words! {
         Failed = "failed",
     }
 
-    /// A node may stop unless it is `waiting`. After `timed_out` visitors may still come, and the
-    /// `last` node has nobody to hand them to.
+    /// A node may stop unless it is `waiting`. After `timed_out` it may still receive traffic, and
+    /// the `last` node has no other node to take over its traffic.
     pub enum LeaveState {
         Left = "left",
         Waiting = "waiting",
@@ -87,12 +87,12 @@ words! {
 }
 
 objects! {
-    /// The entrance of the cluster.
+    /// The cluster's ingress.
     pub struct Ingress {
         /// The ingress nodes, and the others that have a confirmed address, by name.
         nodes: Vec<IngressNode>,
         floating: Vec<FloatingAddress>,
-        /// The longest time that a reboot, an upgrade or a removal waits for visitors to move to
+        /// The longest time that a reboot, an upgrade or a removal waits for clients to move to
         /// other nodes.
         leave_timeout_seconds: u64,
         /// The time that a load balancer needs to notice that a node has left or returned.
@@ -106,10 +106,10 @@ objects! {
         name: String,
         /// The public addresses that the operator has confirmed.
         addresses: Vec<String>,
-        /// Whether visitors are sent to it.
+        /// Whether traffic is sent to it.
         in_service: bool,
         standing: IngressStanding,
-        /// Why it has that standing, or what it waits for.
+        /// Why it has that status, or what it waits for.
         reason: String,
         /// When that last changed. It is known only while something follows the nodes in service.
         since: Option<String>,
@@ -121,7 +121,7 @@ objects! {
         settled: bool,
     }
 
-    /// An address that is on one ingress node at a time.
+    /// A floating IP: an address that one ingress node owns at a time.
     pub struct FloatingAddress {
         address: String,
         mover: FloatingMover,
@@ -134,12 +134,12 @@ objects! {
         since: Option<String>,
         /// The nodes that could take it over now.
         standby: Vec<String>,
-        /// Earlier holders that have not yet said that they gave it up.
+        /// Previous owners that have not yet confirmed that they released it.
         former: Vec<String>,
         problem: Option<String>,
     }
 
-    /// What moves a floating address.
+    /// How a floating IP is moved.
     pub struct FloatingSpec {
         mover: FloatingMover,
         /// For `link`: the network interface. The default is the one whose network contains the
@@ -153,10 +153,10 @@ objects! {
         secret: Option<String>,
     }
 
-    /// How far a node has come with leaving.
+    /// The progress of a node that is leaving service.
     pub struct Leaving {
         state: LeaveState,
-        /// What still sends visitors to it, in words that follow "waiting for".
+        /// What still sends traffic to it, as a phrase that follows "waiting for".
         awaited: Option<String>,
         /// The longest time that it may still have to wait.
         seconds_left: u64,
@@ -170,7 +170,7 @@ objects! {
         balancer_delay_seconds: Option<u64>,
     }
 
-    /// The addresses at which visitors reach a node.
+    /// The public addresses at which clients reach a node.
     pub struct PublicAddresses {
         /// At most one of IPv4 and one of IPv6. Without any, the node has no confirmed address.
         addresses: Vec<String>,
@@ -179,7 +179,7 @@ objects! {
     /// How a node is to leave.
     pub struct LeaveRequest {
         /// Unless its daemon restarts, the node stays out of service for this long after it has
-        /// left. The default is 300, and the bound a day.
+        /// left. The default is 300, and the maximum is a day.
         hold_seconds: Option<u64>,
     }
 }

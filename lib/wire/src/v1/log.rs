@@ -34,8 +34,8 @@ pub struct LogsQuery {
     /// Only the last so many lines of each container, and of each slot's removed containers
     /// together. With `grep` or `until`, the last that pass them. The default is all.
     pub tail: Option<u64>,
-    /// Go on with new lines and new tasks. Lines then come as the nodes send them, and otherwise
-    /// ordered by time.
+    /// Continue to stream new lines, also from new tasks. Lines then arrive as the nodes send them.
+    /// Without it, they are ordered by time.
     #[serde(default)]
     pub follow: bool,
     /// Only lines that match this regular expression of at most 1024 bytes. `(?i)` at its start
@@ -50,7 +50,7 @@ pub struct LogsQuery {
 #[serde(tag = "Type", content = "Value", rename_all = "snake_case")]
 pub enum LogsLine {
     Line(LogLine),
-    /// Lines of this node are missing. With `follow` it is asked again.
+    /// Lines of this node are missing. With `follow` it is retried.
     Silent(SilentNode),
 }
 

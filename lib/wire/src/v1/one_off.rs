@@ -6,14 +6,15 @@ use crate::define::with_schema::{objects, words};
 pub const CREATE_ONE_OFF: Endpoint<OneOffTask, (), OneOffSpec> = Endpoint::new(
     Method::Post,
     "/services/{name}/one-offs",
-    "Makes a one-off task like those of `SERVICE`, `SERVICE.SLOT` or `SERVICE.NODE`. Once it has a container, the client \
-     has a minute to attach to that and start it, through the task's tunnel.",
+    "Creates a one-off task like those of `SERVICE`, `SERVICE.SLOT` or `SERVICE.NODE`. Once it \
+     has a container, the client has a minute to attach to that and start it, through the task's \
+     tunnel.",
 )
 .status(201);
 pub const GET_ONE_OFF: Endpoint<OneOffTask> = Endpoint::new(
     Method::Get,
     "/one-offs/{name}",
-    "Tells how far the one-off task with this id is.",
+    "Shows the state of the one-off task with this id.",
 );
 pub const REMOVE_ONE_OFF: Endpoint = Endpoint::new(
     Method::Delete,
@@ -56,7 +57,7 @@ objects! {
         volumes: VolumeAccess,
     }
 
-    /// How far a one-off task is.
+    /// The state of a one-off task.
     pub struct OneOffTask {
         #[serde(rename = "ID")]
         id: String,
@@ -64,9 +65,9 @@ objects! {
         /// Set once its container can be started.
         #[serde(rename = "ContainerID")]
         container_id: Option<String>,
-        /// Its node is getting its image.
+        /// Its node is fetching its image.
         is_preparing: bool,
-        /// Why it has no node or has ended, with the way out.
+        /// Why it has no node or has ended, and what to do about it.
         error: Option<String>,
     }
 }

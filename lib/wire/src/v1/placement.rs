@@ -1,4 +1,4 @@
-//! Levelling services, and what the drain or the death of a node would do to them.
+//! Rebalancing services, and predicting what draining or losing a node would do to them.
 
 use super::endpoint::{Endpoint, Method};
 use super::plan::{Plan, ServicePlan};
@@ -7,7 +7,8 @@ use crate::define::with_schema::objects;
 pub const REBALANCE: Endpoint<(), (), RebalanceRequest> = Endpoint::new(
     Method::Post,
     "/rebalance",
-    "Starts to level services over the nodes. `Shoal.Rebalance` of each service tells how far that is.",
+    "Starts rebalancing services across the nodes. `Shoal.Rebalance` of each service shows the \
+     progress.",
 );
 pub const PLAN_REBALANCE: Endpoint<Plan, (), RebalanceRequest> = Endpoint::new(
     Method::Post,
@@ -19,11 +20,8 @@ pub const PLAN_DRAIN: Endpoint<Plan, (), DrainRequest> = Endpoint::new(
     "/plan/drain",
     "Predicts where the tasks of drained nodes would go. Nothing is changed.",
 );
-pub const WHAT_IF: Endpoint<NodeLoss> = Endpoint::new(
-    Method::Get,
-    "/nodes/{name}/what-if",
-    "Predicts what the death of a node would cost.",
-);
+pub const WHAT_IF: Endpoint<NodeLoss> =
+    Endpoint::new(Method::Get, "/nodes/{name}/what-if", "Predicts the impact of losing a node.");
 pub const ASSIGN_PATH: Endpoint<(), (), PathAssignment> = Endpoint::new(
     Method::Post,
     "/nodes/{name}/assign-path",
@@ -39,7 +37,7 @@ objects! {
         from: Option<String>,
     }
 
-    /// The services to level.
+    /// The services to rebalance.
     pub struct RebalanceRequest {
         /// Names or ids. Empty: all services whose tasks can be moved.
         services: Vec<String>,
@@ -53,7 +51,7 @@ objects! {
         move_volumes: bool,
     }
 
-    /// What the death of a node would cost.
+    /// The impact of losing a node.
     pub struct NodeLoss {
         node: String,
         /// The managers that have a vote.

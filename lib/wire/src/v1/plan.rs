@@ -54,9 +54,9 @@ pub struct ServicePlan {
     pub action: Action,
     pub changes: Vec<Change>,
     pub tasks: Vec<PlannedTask>,
-    /// How many more tasks change than `Tasks` has room for.
+    /// How many more tasks change than `Tasks` lists.
     pub unlisted_tasks: u64,
-    /// How many tasks go on running.
+    /// How many tasks keep running.
     pub kept_tasks: u64,
     /// The fewest tasks that serve at any time. Null for a job, and for a service that is created
     /// or removed.

@@ -6,13 +6,13 @@ use crate::define::with_schema::{objects, words};
 pub const SHOW: Endpoint<AccessPort> = Endpoint::new(
     Method::Get,
     "/access",
-    "Shows the settings of the access port, and the ways to it.",
+    "Shows the settings of the access port, and its addresses.",
 );
 
 pub const CHECK: Endpoint<PortReport> = Endpoint::new(
     Method::Get,
     "/access/listeners",
-    "Asks each manager whether it listens on the access port, and whether its firewall is in the way.",
+    "Asks each manager whether it listens on the access port, and whether its firewall blocks it.",
 );
 
 pub const OPEN: Endpoint<PortReport, (), OpenPort> = Endpoint::new(
@@ -49,7 +49,7 @@ objects! {
         /// The dashboard's address, while the port is open.
         #[serde(rename = "URL")]
         url: Option<String>,
-        /// Each way to the port as `HOST:PORT`: the name first, and then the addresses of the
+        /// Each address of the port as `HOST:PORT`: the name first, and then the addresses of the
         /// managers.
         addresses: Vec<String>,
         /// The root certificate that clients verify the port with, in PEM. It is empty until the
@@ -59,7 +59,7 @@ objects! {
         fingerprint: String,
     }
 
-    /// The settings, and what the managers make of them.
+    /// The settings, and their state on each manager.
     pub struct PortReport {
         settings: AccessPort,
         listeners: Vec<PortListener>,

@@ -6,7 +6,7 @@ use crate::define::with_schema::{objects, words};
 pub const PROGRESS: Endpoint<Progress> = Endpoint::new(
     Method::Get,
     "/services/{name}/progress",
-    "Tells how far a service's tasks match its spec.",
+    "Shows how far a service's tasks have converged to its spec.",
 );
 
 words! {
@@ -31,7 +31,7 @@ words! {
 }
 
 objects! {
-    /// How far the tasks of a service match its spec.
+    /// How far the tasks of a service have converged to its spec.
     pub struct Progress {
         phase: Phase,
         /// Why it has paused or failed; otherwise empty.
@@ -52,7 +52,8 @@ objects! {
         warnings: Vec<String>,
     }
     omitempty {
-        /// The requests so far, in words, if they speak against a release that is still judged.
+        /// The preliminary result of release analysis, in words, if it suggests a problem with the
+        /// release.
         doubt: Option<String>,
         /// Grows by one with each update or rollback that replaces the tasks. A scheduled job has
         /// none.

@@ -7,17 +7,18 @@ use crate::define::with_schema::{objects, words};
 use std::collections::BTreeMap;
 
 pub const PROVIDERS: Endpoint<Vec<Provider>> =
-    Endpoint::new(Method::Get, "/providers", "Lists the providers of OpenID Connect, by name.");
+    Endpoint::new(Method::Get, "/providers", "Lists the OpenID Connect providers, by name.");
 
 pub const ADD_PROVIDER: Endpoint<AddedProvider, (), NewProvider> = Endpoint::new(
     Method::Post,
     "/providers",
-    "Adds a provider of OpenID Connect, once this manager has read its keys. No answer has its secret.",
+    "Adds an OpenID Connect provider, once this manager has read its keys. No response contains \
+     its secret.",
 )
 .status(201);
 
 pub const REMOVE_PROVIDER: Endpoint<RemovedProvider, RemoveProviderQuery> =
-    Endpoint::new(Method::Delete, "/providers/{name}", "Removes a provider of OpenID Connect.");
+    Endpoint::new(Method::Delete, "/providers/{name}", "Removes an OpenID Connect provider.");
 
 pub const ADD_PROVIDER_USER: Endpoint<AddedProviderUser, (), NewProviderUser> = Endpoint::new(
     Method::Post,
@@ -35,19 +36,19 @@ pub const LOGIN_PROVIDERS: Endpoint<Vec<LoginProvider>> = Endpoint::new(
 pub const BEGIN_BROWSER_LOGIN: Endpoint<BrowserLogin, (), LoginChoice> = Endpoint::new(
     Method::Post,
     "/login/browser/begin",
-    "Begins a login in a browser. The provider sends the browser back to the dashboard.",
+    "Starts a login in a browser. The provider sends the browser back to the dashboard.",
 );
 
 pub const FINISH_BROWSER_LOGIN: Endpoint<ProviderSession, (), BrowserReturn> = Endpoint::new(
     Method::Post,
     "/login/browser/finish",
-    "Trades the code with which a browser has come back for a session.",
+    "Exchanges the authorization code from a browser login for a session.",
 );
 
 pub const BEGIN_DEVICE_LOGIN: Endpoint<DeviceLogin, (), LoginChoice> = Endpoint::new(
     Method::Post,
     "/login/device/begin",
-    "Begins a login that its person confirms at the provider, in any browser.",
+    "Starts a device login, which the user confirms at the provider in any browser.",
 );
 
 pub const POLL_DEVICE_LOGIN: Endpoint<DeviceProgress, (), DevicePoll> = Endpoint::new(
@@ -56,12 +57,15 @@ pub const POLL_DEVICE_LOGIN: Endpoint<DeviceProgress, (), DevicePoll> = Endpoint
     "Asks whether a login has been confirmed, and opens its session if so.",
 );
 
-pub const LOG_IN_JOB: Endpoint<ProviderSession, (), JobToken> =
-    Endpoint::new(Method::Post, "/login/job", "Trades the token of a CI job for a session, once.");
+pub const LOG_IN_JOB: Endpoint<ProviderSession, (), JobToken> = Endpoint::new(
+    Method::Post,
+    "/login/job",
+    "Exchanges the token of a CI job for a session, once.",
+);
 
 words! {
-    /// Whom a provider vouches for: people, or the jobs of GitHub Actions, of GitLab or of another
-    /// CI system.
+    /// Whom a provider authenticates: people, or the jobs of GitHub Actions, of GitLab or of
+    /// another CI system.
     pub enum ProviderType {
         People = "people",
         GitHub = "github",
@@ -84,7 +88,7 @@ objects! {
         client_secret: Option<String>,
         /// What logins of people ask for, besides `openid`. The default is `email`.
         scopes: Option<Vec<String>>,
-        /// Authorities that are trusted for its TLS besides those of the system, as PEM.
+        /// CA certificates in PEM that are trusted for its TLS, in addition to the system's.
         #[serde(rename = "CA")]
         ca: Option<String>,
         /// A provider with this name, type and issuer gets these settings, and keeps its users.
@@ -105,7 +109,7 @@ objects! {
         warnings: Vec<String>,
     }
 
-    /// A provider of OpenID Connect.
+    /// An OpenID Connect provider.
     pub struct Provider {
         name: String,
         r#type: ProviderType,
@@ -143,7 +147,7 @@ objects! {
         grants: Vec<Grant>,
         /// How long a login lasts. The default is 12 hours for people, and 30 minutes for jobs.
         session_seconds: Option<u64>,
-        /// When the user ends. The default is never.
+        /// When the user expires. The default is never.
         expires_seconds: Option<u64>,
     }
 
@@ -157,7 +161,7 @@ objects! {
         audience: String,
     }
 
-    /// A provider, as those see it who have not logged in.
+    /// A provider, as it is shown to unauthenticated clients.
     pub struct LoginProvider {
         name: String,
     }

@@ -6,14 +6,15 @@ use crate::define::with_schema::{objects, words};
 pub const REPLACEMENT: Endpoint<Replacement> = Endpoint::new(
     Method::Get,
     "/nodes/{name}/replacement",
-    "Says what data a node holds, and what becomes of it if another machine takes its place. Nothing is changed.",
+    "Shows what data a node holds, and what happens to it if the machine is replaced. Nothing is \
+     changed.",
 );
 
 words! {
     /// Where a volume's data comes from afterwards: by a `move` from the node itself, by a
-    /// `failover` from a standby copy, or by a `restore` from a backup. An `emptied` volume stands
-    /// apart, and follows the failover of others without its data. A global service makes a
-    /// `per_node` volume anew. The tasks of a `stranded` one wait.
+    /// `failover` from a standby copy, or by a `restore` from a backup. An `emptied` volume is
+    /// independent, and follows the failover of others without its data. A global service creates a
+    /// new `per_node` volume. The tasks of a `stranded` one wait.
     pub enum Rescue {
         Stranded = "stranded",
         Move = "move",
@@ -37,7 +38,7 @@ objects! {
         pins: Vec<Pin>,
         /// Sentences about other data on the node, and about the DNS records that lead to it.
         notes: Vec<String>,
-        /// Why `shoal machine replace` needs `--force`, with the ways out.
+        /// Why `shoal machine replace` needs `--force`, and the alternatives.
         refusal: Option<String>,
     }
 

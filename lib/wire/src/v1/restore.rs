@@ -1,4 +1,4 @@
-//! Getting data back from backups: restores, single files, and rehearsals.
+//! Getting data back from backups: restores, single files, and restore tests.
 
 use super::endpoint::{Binary, Endpoint, Method};
 use super::error::Error;
@@ -9,27 +9,28 @@ use serde::{Deserialize, Serialize};
 pub const RESTORE: Endpoint<Restores, (), NewRestore> = Endpoint::new(
     Method::Post,
     "/restores",
-    "Chooses backups and begins to restore them. The volumes that a task writes together are restored together, \
-     as of one instant. Each volume shows how it goes on.",
+    "Selects backups and starts restoring them. The volumes of a consistency group are restored \
+     together, to the same point in time. Each volume shows the progress.",
 );
 pub const FILE: Endpoint<Binary, FileQuery> = Endpoint::new(
     Method::Get,
     "/backups/file",
-    "Sends one file of a backup, or a directory as a tar archive. The header `Shoal-Backup` says which backup it is \
-     from. If the file can't be read to its end, the response breaks off without its last chunk.",
+    "Sends one file of a backup, or a directory as a tar archive. The header `Shoal-Backup` says \
+     which backup it is from. If the file can't be read to its end, the response ends without its \
+     last chunk.",
 );
-pub const REHEARSE: Endpoint<(), (), NewRehearsal> = Endpoint::new(
+pub const TEST_RESTORE: Endpoint<(), (), NewRehearsal> = Endpoint::new(
     Method::Post,
     "/volumes/{name}/rehearsals",
-    "Begins a rehearsal of the volume's newest backup. The volume shows how it ends.",
+    "Starts a restore test of the volume's newest backup. The volume shows the result.",
 );
 
 /// The header of [`FILE`] with a [`ChosenBackup`] as JSON, in base 64.
 pub const BACKUP_HEADER: &str = "shoal-backup";
 
-/// What a backup is to the cluster: `known`, it has seen it being made; `older`, it has a volume's
-/// id and is from before the cluster's record; `unrecorded`, it has a volume's id, but the record
-/// lacks it; `foreign`, it is of no volume of this cluster.
+/// The status of a backup in the cluster's backup catalog. `known`: the catalog lists it. `older`:
+/// it has a volume's id, and predates the catalog. `unrecorded`: it has a volume's id, but the
+/// catalog does not list it. `foreign`: it is not from a volume of this cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupStanding {
@@ -40,8 +41,8 @@ pub enum BackupStanding {
     Foreign,
 }
 
-/// What to take if the repository has newer backups than the cluster knows: the last `known` one,
-/// or the `newest` with the volume's id that is not from the future.
+/// Which backup to use if the repository has newer backups than the cluster knows: the last `known`
+/// one, or the `newest` with the volume's id that is not from the future.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Preference {
@@ -52,8 +53,8 @@ pub enum Preference {
 objects! {
     /// The body of [`RESTORE`].
     pub struct NewRestore {
-        /// 25 random digits of base 36, beginning with a digit. A repeated request with one id
-        /// starts each restore once.
+        /// 25 random base-36 digits, beginning with a decimal digit. Repeating a request with the
+        /// same id starts each restore only once.
         #[serde(rename = "ID")]
         id: String,
     } omitempty {
@@ -75,17 +76,18 @@ objects! {
         secret: Option<String>,
         /// Later backups are left out.
         at: Option<String>,
-        /// The id of restic's snapshot, or its start. Another volume's backup is taken only by
-        /// this.
+        /// The id of the restic snapshot, or a prefix of it. This is the only way to select another
+        /// volume's backup.
         snapshot: Option<String>,
-        /// Without it or `Snapshot`, a doubt is answered with the code `choice_needed`.
+        /// Without it or `Snapshot`, an ambiguous request fails with the code `choice_needed`.
         prefer: Option<Preference>,
-        /// The name or id of the holder afterwards. Without it, the leader chooses.
+        /// The name or id of the new primary node. Without it, the leader chooses.
         node: Option<String>,
-        /// Confirms that the holder is switched off. This is required while it does not answer.
+        /// Confirms that the primary node is switched off. This is required while it is
+        /// unreachable.
         node_is_off: bool,
-        /// Accepts that the volumes of a task are not of one instant afterwards, which may corrupt
-        /// a database.
+        /// Continue even if the volumes of a task will not be from the same point in time. A
+        /// database that spans them may be corrupted.
         force: bool,
     }
 
@@ -123,20 +125,20 @@ objects! {
         notes: Vec<String>,
     }
 
-    /// The body of [`REHEARSE`].
+    /// The body of [`TEST_RESTORE`].
     pub struct NewRehearsal {
-        /// 25 random digits of base 36, beginning with a digit. A repeated request with one id
-        /// makes one rehearsal.
+        /// 25 random base-36 digits, beginning with a decimal digit. Repeating a request with the
+        /// same id starts only one restore test.
         #[serde(rename = "ID")]
         id: String,
     }
 
-    /// A proof that a backup comes back.
+    /// A restore test that has passed, and so has verified a backup.
     pub struct PassedRehearsal {
         #[serde(rename = "ID")]
         id: String,
         at: String,
-        /// The start of the id of restic's snapshot.
+        /// A prefix of the id of the restic snapshot.
         snapshot: String,
         /// When that backup was made. Null if the cluster no longer remembers it.
         backup_at: Option<String>,
@@ -147,7 +149,7 @@ objects! {
         took_ms: u64,
     }
 
-    /// A rehearsal that has failed, or that no node could do.
+    /// A restore test that has failed, or that no node could run.
     pub struct FailedRehearsal {
         #[serde(rename = "ID")]
         id: String,
@@ -171,9 +173,9 @@ pub struct FileQuery {
     pub secret: Option<String>,
     /// Later backups are left out.
     pub at: Option<String>,
-    /// The id of restic's snapshot, or its start.
+    /// The id of the restic snapshot, or a prefix of it.
     pub snapshot: Option<String>,
-    /// What to take if the repository has newer backups than the cluster knows.
+    /// Which backup to use if the repository has newer backups than the cluster knows.
     pub prefer: Option<Preference>,
     /// The node that reads the repository. Without it, the nodes that back up to it are tried, and
     /// then managers.

@@ -1,4 +1,4 @@
-//! Changes that the leader judges first. Its refusals have the code `force_needed`.
+//! Changes that the leader reviews first. Its refusals have the code `force_needed`.
 
 use super::endpoint::{Endpoint, Method};
 use super::volume::Volume;
@@ -24,17 +24,18 @@ pub const HELD_VOLUMES: Endpoint<Vec<Volume>> = Endpoint::new(
 pub const CHECK_REMOVAL: Endpoint<(), (), MachineRemoval> = Endpoint::new(
     Method::Post,
     "/nodes/{name}/check-removal",
-    "Fails if data or visitors would be lost with a node's machine. Nothing is changed.",
+    "Fails if removing a node's machine would lose data or interrupt traffic. Nothing is changed.",
 );
 pub const CHOOSE_MACHINE: Endpoint<(), (), MachineChoice> = Endpoint::new(
     Method::Post,
     "/nodes/{name}/choose",
-    "Says which of the machines with a node's key is that node. The others are kept out.",
+    "Selects which of the machines that share a node's key is that node. The others are locked \
+     out.",
 );
 pub const REVIEW_POLICY: Endpoint<Warnings, (), VolumePolicy> = Endpoint::new(
     Method::Post,
     "/volumes/{name}/policy/review",
-    "Tells what the user should know before a volume gets these settings. Nothing is changed.",
+    "Returns the warnings for giving a volume these settings. Nothing is changed.",
 );
 
 objects! {
@@ -47,7 +48,7 @@ objects! {
         timeout_milliseconds: Option<u64>,
     }
 
-    /// How far the drain of a node is. The lists have names of tasks, such as `web.1`.
+    /// The progress of a node's drain. The lists have names of tasks, such as `web.1`.
     pub struct DrainProgress {
         /// The time until the drain stops what is left. Absent if the node is not drained.
         milliseconds_left: Option<u64>,

@@ -16,7 +16,7 @@ pub const PLAN_LABEL_ROUTES: Endpoint<LabelPlan, (), ClusterSettings> = Endpoint
     "Lists what Traefik's labels would open and keep closed with these settings of the cluster. It changes nothing.",
 );
 
-/// What Traefik's labels would come to.
+/// The routes that Traefik's labels would produce.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LabelPlan {
@@ -35,7 +35,7 @@ pub struct LabelRoute {
     pub source: String,
     pub router: String,
     pub open: bool,
-    /// The target and the guards of an open route, or why it is closed.
+    /// The target and the access control of an open route, or why it is closed.
     pub detail: String,
 }
 
@@ -63,7 +63,7 @@ pub struct RouteStatus {
     /// `ServiceName`.
     #[serde(default)]
     pub closed: bool,
-    /// The number of users of basic authentication that stand in those labels.
+    /// The number of basic authentication users that those labels define.
     pub label_users: u64,
     /// Null for a route without TLS.
     pub certificate: Option<RouteCertificate>,
@@ -83,9 +83,9 @@ pub struct RouteStatus {
 }
 
 words! {
-    /// What a visitor of a route meets. An `impaired` route serves, but has a problem. A `failing`
-    /// one fails most of its requests, and one that is `down` has no proxy or no task that answers.
-    /// The service of a `stopped` one is scaled to zero.
+    /// The state of a route, as its clients see it. An `impaired` route serves, but has a problem.
+    /// A `failing` one fails most of its requests, and one that is `down` has no proxy or no task
+    /// that answers. The service of a `stopped` one is scaled to zero.
     pub enum RouteState {
         Unknown = "unknown",
         Serving = "serving",
@@ -117,6 +117,6 @@ pub struct RouteBackend {
     pub name: String,
     pub node_name: String,
     pub requests: u64,
-    /// Answers with a status of 5xx, and requests that the task did not answer.
+    /// Responses with a status of 5xx, and requests that the task did not answer.
     pub errors: u64,
 }

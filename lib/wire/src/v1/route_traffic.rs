@@ -42,7 +42,7 @@ pub struct RouteTraffic {
     /// There were more than 100 series, and the quietest are missing or incomplete. Ask for one
     /// route or service.
     pub truncated: bool,
-    /// The nodes whose share is missing.
+    /// The unreachable nodes, whose data is missing.
     pub silent_nodes: Vec<UsageGap>,
 }
 
@@ -63,7 +63,7 @@ pub struct TrafficSeries {
     #[serde(default)]
     pub durations: Vec<DurationBucket>,
     pub requests: Vec<u64>,
-    /// Answers with a status of 5xx.
+    /// Responses with a status of 5xx.
     pub errors: Vec<u64>,
     /// An estimate of the requests whose client left after more than 2.5 s without an answer.
     #[serde(default)]
@@ -81,17 +81,17 @@ pub struct DurationBucket {
     pub requests: u64,
 }
 
-/// The requests of the whole time span. A request's time ends with the head of its answer, or when
+/// The requests of the whole time span. A request's time ends with its response headers, or when
 /// its client leaves.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct TrafficTotal {
     pub requests: u64,
-    /// Answers with a status of 4xx.
+    /// Responses with a status of 4xx.
     pub client_errors: u64,
-    /// Answers with a status of 5xx.
+    /// Responses with a status of 5xx.
     pub errors: u64,
-    /// Requests whose client left before the answer.
+    /// Requests whose client left before the response.
     pub abandoned: u64,
     /// The mean time in microseconds.
     pub mean_us: u64,

@@ -1,4 +1,4 @@
-//! Services: why their tasks wait, their versions and runs, and the way into a task.
+//! Services: why their tasks wait, their versions and runs, and tunnels into a task.
 
 use super::endpoint::{DockerObject, Endpoint, Method};
 use super::plan::{Change, Refusal};
@@ -11,7 +11,7 @@ use std::num::NonZeroU16;
 pub const EXPLAIN: Endpoint<Explanation> = Endpoint::new(
     Method::Get,
     "/services/{name}/explain",
-    "Tells why a service's tasks are not running.",
+    "Explains why a service's tasks are not running.",
 );
 pub const HISTORY: Endpoint<Vec<SpecVersion>> = Endpoint::new(
     Method::Get,
@@ -35,7 +35,7 @@ pub const RUN_NOW: Endpoint<NewRun> =
 pub const CHOOSE_TASK: Endpoint<ChosenTask> = Endpoint::new(
     Method::Get,
     "/tasks/{name}",
-    "Finds the task that `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` or a task's id stands for.",
+    "Finds the task that `SERVICE`, `SERVICE.SLOT`, `SERVICE.NODE` or a task's id refers to.",
 );
 pub const TUNNEL: Endpoint<(), TunnelQuery> = Endpoint::new(
     Method::Post,

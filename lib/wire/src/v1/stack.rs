@@ -20,13 +20,13 @@ pub const DEPLOY_BYTES_MAX: usize = 128 << 20;
 pub const DEPLOY: Endpoint<Deployed, (), DeployRequest> = Endpoint::new(
     Method::Post,
     "/stacks/{name}/deploy",
-    "Commits a version of a stack, all of it or nothing. The leader then carries it out.",
+    "Commits a version of a stack atomically. The leader then deploys it.",
 );
 pub const UPLOAD_FILES: Endpoint<UploadedFiles, FilesQuery, Binary> = Endpoint::new(
     Method::Post,
     "/stacks/{name}/files",
-    "Makes an image of the stack from a file or folder of its project, for its services to mount. The body is a tar \
-     archive in which that file or folder is called `content`.",
+    "Uploads a file or directory of the stack's project as an image, for its services to mount. \
+     The body is a tar archive in which that file or directory is called `content`.",
 );
 pub const ROLL_BACK: Endpoint<Deployed, (), RollbackRequest> = Endpoint::new(
     Method::Post,
@@ -41,7 +41,8 @@ pub const PROMOTE: Endpoint = Endpoint::new(
 pub const ABORT: Endpoint = Endpoint::new(
     Method::Post,
     "/stacks/{name}/abort",
-    "Aborts the canary or the unfinished deployment of a stack. The leader then takes its services back.",
+    "Aborts the canary or the unfinished deployment of a stack. The leader then rolls its \
+     services back.",
 );
 pub const FAIL: Endpoint<(), (), DeploymentFailure> = Endpoint::new(
     Method::Post,
@@ -58,7 +59,7 @@ pub const STACKS: Endpoint<Vec<StackSummary>> = Endpoint::new(
 pub const STATUS: Endpoint<StackStatus> = Endpoint::new(
     Method::Get,
     "/stacks/{name}",
-    "Lists the kept versions of a stack, and tells how far the newest has come.",
+    "Lists the kept versions of a stack, and shows the progress of the newest.",
 );
 pub const BASIS: Endpoint<StackBasis> = Endpoint::new(
     Method::Get,
@@ -84,8 +85,9 @@ pub const LOCKED_STACKS: Endpoint<Vec<LockedStack>> = Endpoint::new(
 pub const WATCH_STACK: Endpoint<Lines<StackUpdate>> = Endpoint::new(
     Method::Get,
     "/stacks/{name}/watch",
-    "Streams the status of a stack after each change, and about once a second. It ends when the deployment has ended and \
-     its images have their second copies, or when this manager can't go on.",
+    "Streams the status of a stack after each change, and about once a second. It ends when the \
+     deployment has ended and its images have their second copies, or when this manager can't \
+     continue.",
 );
 pub const CONTENT: Endpoint<StackContent, ContentQuery> = Endpoint::new(
     Method::Get,
@@ -104,8 +106,8 @@ pub const FORGET: Endpoint<(), ForgetQuery> = Endpoint::new(
 );
 
 words! {
-    /// What it means when a stack's file is silent: what `docker stack deploy` does, or what
-    /// `docker compose up` does.
+    /// The compatibility mode: whether the settings that a stack's file omits get the defaults of
+    /// `docker stack deploy` or of `docker compose up`.
     pub enum Dialect { Swarm = "swarm", Compose = "compose" }
 
     /// What a service of `depends_on` has to reach before its dependant is released.
@@ -134,7 +136,7 @@ words! {
         Skipped = "skipped",
     }
 
-    /// The version that a service runs, measured by the newest deployment. `both`: an update, a
+    /// The version that a service runs, compared with the newest deployment. `both`: an update, a
     /// rollback or a canary is unfinished. `job`: it is a one-off job that the deployment has
     /// started. `other`: another command has changed it. `nothing`: it does not exist.
     pub enum RunningVersion {
@@ -175,12 +177,13 @@ objects! {
     }
     omitempty {
         release: Release,
-        /// The paths that are mounted as project files although the Compose file does not say so.
-        /// The version is refused if it replaces such a path after tasks have written to it.
+        /// The paths that are treated as uploaded bind mounts although the Compose file does not
+        /// say so. The version is refused if it replaces such a path after tasks have written to
+        /// it.
         guessed_paths: Vec<String>,
         /// The logs of the builds that have made the images. The last 32 KiB are kept.
         build_log: String,
-        /// The dialect in which the file was read. A stack never goes back to `swarm`.
+        /// The compatibility mode in which the file was read. A stack never goes back to `swarm`.
         dialect: Dialect,
         /// New volumes get the backups that their repositories have under their names: the newest,
         /// or the snapshots whose ids are listed. Without this or `IgnoreExistingData`, such
@@ -232,7 +235,7 @@ objects! {
 
     /// What the next version of a stack builds on.
     pub struct StackBasis {
-        /// The dialect of a file that names none.
+        /// The compatibility mode for a file that does not specify one.
         dialect: Dialect,
         /// It has services, and none of them asks for one node for the whole stack.
         spread: bool,
@@ -243,7 +246,7 @@ objects! {
         path_sources: Vec<String>,
     }
 
-    /// Project files that the cluster has.
+    /// An uploaded bind mount that the cluster has stored.
     pub struct UploadedFiles {
         /// The source for a mount of the type `image`, with its digest.
         image: String,
@@ -261,8 +264,8 @@ objects! {
         /// The first 200 bytes of its first line are kept.
         message: String,
     } omitempty {
-        /// Hashes by which a client recognises that an image was built from the sources that it
-        /// has. The first 64 are kept, with 24 bytes of each.
+        /// Source hashes, by which a client recognises that an image was built from the sources
+        /// that it has. The first 64 are kept, with 24 bytes of each.
         stamps: Vec<String>,
     }
 
@@ -279,10 +282,10 @@ objects! {
         options: DeployOptions,
     }
     omitempty {
-        /// Secrets get the data of that version back. Otherwise they keep today's.
+        /// Secrets get the data of that version back. Otherwise they keep their current data.
         restore_secrets: bool,
-        /// The services with data that go back too. Without `To`, naming one that the last rollback
-        /// has left out returns to the same version again.
+        /// The services with data that are rolled back too. Without `To`, naming one that the last
+        /// rollback has left out returns to the same version again.
         include: Vec<String>,
     }
 
@@ -304,7 +307,7 @@ objects! {
         /// Makes a new stack a preview, which the leader removes this long after its last
         /// deployment.
         expires_after_ms: Option<u64>,
-        /// Go on although services would start without data that they have now, or that is in the
+        /// Continue even if services would start without data that they have now, or that is in the
         /// backups of a new volume.
         ignore_existing_data: bool,
     }
@@ -340,8 +343,8 @@ objects! {
         registry_auth: Option<String>,
     }
     omitempty {
-        /// The project builds the image. A rollback then takes the service for an application, and
-        /// not for a database.
+        /// The project builds the image. A rollback then treats the service as an application, and
+        /// not as a database.
         built: bool,
     }
 
@@ -401,7 +404,7 @@ objects! {
         removing: bool,
     }
 
-    /// A stack that is removed with its data when its time is up.
+    /// A stack that is removed with its data when it expires.
     pub struct Preview {
         name: String,
         /// In RFC 3339.
@@ -442,7 +445,8 @@ objects! {
     omitempty {
         /// The service whose failure has rolled the deployment back.
         rollback_cause: Option<String>,
-        /// The versions that can't come back, because no node has one of their images.
+        /// The versions that can't be restored by a rollback, because no node has one of their
+        /// images.
         without_images: Vec<u64>,
         /// Set until the deployment's canary is promoted or aborted.
         canary: Option<StackCanary>,
@@ -479,7 +483,7 @@ objects! {
         ready: bool,
     }
 
-    /// What a service runs now.
+    /// The status of a service: which version it runs now.
     pub struct ServiceStanding {
         runs: RunningVersion,
         /// Why, in words for the user. It may be empty.
@@ -497,7 +501,8 @@ objects! {
         /// Who deployed it: the name of a login, or `USER@NODE`.
         author: Option<String>,
         state: DeploymentState,
-        /// Whether its deployment has gone back, or is doing so while the state is `releasing`.
+        /// Whether its deployment was rolled back, or is being rolled back while the state is
+        /// `releasing`.
         rolled_back: bool,
         /// The version that it is a rollback to.
         restores: Option<u64>,
@@ -505,7 +510,7 @@ objects! {
         release: Release,
     }
     omitempty {
-        /// Why its deployment has failed or gone back. The list of stacks leaves it out.
+        /// Why its deployment has failed or was rolled back. The list of stacks leaves it out.
         failure: Option<String>,
     }
 
@@ -526,7 +531,7 @@ objects! {
         progress: Option<Progress>,
     }
     omitempty {
-        /// Only if the deployment has failed, goes back, or has a canary.
+        /// Only if the deployment has failed, is being rolled back, or has a canary.
         standing: Option<ServiceStanding>,
         /// The names of all services in its `depends_on`.
         depends_on: Vec<String>,
@@ -545,11 +550,11 @@ objects! {
         configs: BTreeMap<String, Option<u64>>,
     }
     omitempty {
-        /// The images of the project's files, with their digests.
+        /// The images of the uploaded bind mounts, with their digests.
         project_files: Vec<String>,
         /// The file with placeholders in place of the values of variables. Empty if it has none.
         template: String,
-        /// Absent if the version's client has not recorded them.
+        /// The interpolations. Absent if the version's client has not recorded them.
         fillings: Option<Vec<Filling>>,
     }
 }

@@ -6,7 +6,7 @@ use crate::define::with_schema::{objects, words};
 pub const STATUS: Endpoint<Status> = Endpoint::new(
     Method::Get,
     "/status",
-    "Tells what is wrong. It answers on every node, also without a cluster or a leader.",
+    "Lists the current problems. It works on every node, even without a cluster or a leader.",
 );
 pub const WATCH_STATUS: Endpoint<Lines<Status>> = Endpoint::new(
     Method::Get,
@@ -31,8 +31,8 @@ words! {
         Critical = "critical",
     }
 
-    /// The verdict on all conditions together. It is `unknown` if a manager has no leader, and
-    /// knows of nothing critical.
+    /// The overall health, derived from all conditions. It is `unknown` if a manager has no leader,
+    /// and knows of nothing critical.
     pub enum StatusHealth {
         Unknown = "unknown",
         Ok = "ok",
@@ -51,13 +51,13 @@ words! {
         Container = "container",
     }
 
-    /// A request that helps against a condition and loses no data. It is about the condition's
-    /// subject, except that `abort_deployment` is about the subject's stack, and `test_receiver`
-    /// about a receiver of alerts.
+    /// A request that may fix a condition and loses no data. It is about the condition's subject,
+    /// except that `abort_deployment` is about the subject's stack, and `test_receiver` about a
+    /// receiver of alerts.
     pub enum CureKind {
         BackUp = "back_up",
         SetUpBackups = "set_up_backups",
-        Rehearse = "rehearse",
+        TestRestore = "rehearse",
         CheckRepository = "check_repository",
         AcknowledgeFailover = "acknowledge_failover",
         RenewCertificate = "renew_certificate",
@@ -77,13 +77,14 @@ objects! {
         node: String,
         /// The name of the leading manager. Null if this node knows none, or runs no manager.
         leader: Option<String>,
-        /// This manager has no leader, so all but `quorum_lost` is what it knew last.
+        /// This manager has no leader, so all conditions except `quorum_lost` are from its last
+        /// known state.
         stale: bool,
         health: StatusHealth,
-        /// The gravest first.
+        /// The most severe first.
         conditions: Vec<Condition>,
-        /// The same conditions, grouped by their cause. The gravest problem comes first, and among
-        /// equals production comes before staging and previews.
+        /// The same conditions, grouped by their cause. The most severe problem comes first, and
+        /// among equals production comes before staging and previews.
         problems: Vec<Problem>,
         /// The nodes that are up. This and the next three are zero unless the scope is `cluster`.
         nodes: Count,
@@ -98,17 +99,17 @@ objects! {
 
     /// The conditions that have one cause, each by its `Key`.
     pub struct Problem {
-        /// That of its gravest condition.
+        /// That of its most severe condition.
         severity: Severity,
         /// The condition that reports the cause, or else the most important effect.
         cause: String,
         /// The other conditions, the most important first.
         effects: Vec<String>,
-        /// The condition whose command and cure are the next step.
+        /// The condition whose command and suggested fix are the next step.
         next_step: String,
     }
 
-    /// How many of some objects are well.
+    /// How many of some objects are healthy.
     pub struct Count {
         ready: u64,
         total: u64,
@@ -126,24 +127,25 @@ objects! {
         since: String,
         /// One line for people, which names the subject. It holds no password.
         reason: String,
-        /// What a task, a node or another program has said about it. It may hold a password, so it
-        /// is empty on the read-only socket.
+        /// A log excerpt or an error from a task, a node or another program. It may contain a
+        /// password, so it is empty on the read-only socket.
         quote: String,
-        /// What it means for visitors and for data, in whole sentences. It names no object.
+        /// The impact on users and on data, in whole sentences. It names no object.
         meaning: String,
         /// The command that helps.
         command: String,
     }
     omitempty {
-        /// What can safely be done about it now. It is absent if a person has to look first.
+        /// The suggested fix, which is safe to apply now. It is absent if a person has to
+        /// investigate first.
         cure: Option<Cure>,
         /// The id of a task, if the command reads the log of only that one.
         log_task: Option<String>,
-        /// The ids of the services whose visitors or data it concerns.
+        /// The ids of the services whose users or data it concerns.
         affects: Vec<String>,
     }
 
-    /// What can safely be done about a condition. The caller's role may not allow it.
+    /// A suggested fix for a condition that is safe to apply. The caller's role may not allow it.
     pub struct Cure {
         kind: CureKind,
     }
@@ -165,7 +167,7 @@ objects! {
 }
 
 impl StatusHealth {
-    /// The verdict on the conditions of a status, which may be stale.
+    /// The overall health for the conditions of a status, which may be stale.
     pub fn of(conditions: &[Condition], is_stale: bool) -> Self {
         match conditions.iter().map(|condition| condition.severity).max() {
             Some(Severity::Critical) => Self::Critical,

@@ -1,4 +1,4 @@
-//! The last day of the use of processors, memory, network and disks.
+//! The last day of CPU, memory, network and disk usage.
 //!
 //! Nodes also send these types to each other, so a field that is added needs a default.
 
@@ -51,7 +51,7 @@ pub struct UsageHistory {
     /// stack; the replicas of a service. They are sorted by name. Of more than 32, the largest are
     /// kept, but every node is.
     pub parts: Vec<UsageSeries>,
-    /// The nodes whose share is missing.
+    /// The unreachable nodes, whose data is missing.
     pub silent_nodes: Vec<UsageGap>,
 }
 
@@ -62,7 +62,7 @@ pub struct UsageHistory {
 pub struct UsageSeries {
     /// The name of a node, a service or a container, or `SERVICE.SLOT`. The total has none.
     pub name: String,
-    /// 1,000 is one busy processor.
+    /// 1,000 is one busy CPU.
     #[serde(rename = "MilliCPUs")]
     pub milli_cpus: Vec<Option<u64>>,
     /// Without the file cache that the kernel can drop.
@@ -79,7 +79,7 @@ pub struct UsageSeries {
     pub disk_total_bytes: Vec<Option<u64>>,
 }
 
-/// A node that gave no answer.
+/// A node that did not respond.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct UsageGap {

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 pub const VARIABLES: Endpoint<StackVariables> = Endpoint::new(
     Method::Get,
     "/stacks/{name}/variables",
-    "Returns the stored variables of a stack, and where its versions have filled variables in. The stack need not exist.",
+    "Returns the stored variables of a stack, and the interpolations of its versions. The stack \
+     need not exist.",
 );
 pub const EDIT_VARIABLES: Endpoint<VariableNotes, (), VariableEdit> = Endpoint::new(
     Method::Post,
@@ -17,11 +18,11 @@ pub const EDIT_VARIABLES: Endpoint<VariableNotes, (), VariableEdit> = Endpoint::
 pub const COMPARE_SECRETS: Endpoint<Vec<String>, (), SecretFingerprints> = Endpoint::new(
     Method::Post,
     "/stacks/{name}/compare-secrets",
-    "Returns the names of those of the stack's secrets that have other data than the caller.",
+    "Returns the names of the stack's secrets whose data differs from the caller's.",
 );
 
 words! {
-    /// `pending`: the next deployment brings the value. `unused`: no service and no secret has it.
+    /// `pending`: the next deployment applies the value. `unused`: no service and no secret has it.
     pub enum VariableState { Deployed = "deployed", Pending = "pending", Unused = "unused" }
 }
 
@@ -34,7 +35,7 @@ objects! {
         name: String,
     }
 
-    /// What those who may deploy a stack learn of its variables.
+    /// The variables of a stack, as shown to those who may deploy it.
     pub struct StackVariables {
         /// False until the cluster has the feature level to store variables.
         available: bool,
@@ -45,10 +46,10 @@ objects! {
         files: Vec<String>,
         /// The names of the stack's secrets.
         secrets: Vec<String>,
-        /// The fillings of the current version, each once and without its service. Null if there
-        /// is no version, or if its client has not recorded any.
+        /// The interpolations of the current version, each once and without its service. Null if
+        /// there is no version, or if its client has not recorded any.
         current: Option<Vec<Filling>>,
-        /// The further fillings of earlier versions.
+        /// The additional interpolations of earlier versions.
         earlier: Vec<Filling>,
     }
 
@@ -64,7 +65,7 @@ objects! {
         by_deployer: bool,
     }
 
-    /// One text of a version into which variables were filled.
+    /// An interpolation: one string of a version into which variables were substituted.
     #[derive(Eq, PartialOrd, Ord)]
     pub struct Filling {
         /// The name of its service. Empty for a text outside of the services.
@@ -95,7 +96,7 @@ objects! {
         shared: bool,
     }
 
-    /// The variables that a version has taken.
+    /// The variables that a version has used.
     pub struct TakenVariables {
         /// The `Revision` with which the files were read. A later change refuses a version that
         /// stores something, unless a deployer has made it and an admin deploys.

@@ -23,7 +23,7 @@ pub const REMOVE: Endpoint = Endpoint::new(
     "Makes the managers forget a volume that no task uses. Its data stays on its node.",
 );
 pub const RESTORE_NEW: Endpoint<(), (), NewVolume> =
-    Endpoint::new(Method::Post, "/volumes", "Begins to make a new volume from a backup.");
+    Endpoint::new(Method::Post, "/volumes", "Starts creating a new volume from a backup.");
 pub const SET_POLICY: Endpoint<(), (), PolicyChange> = Endpoint::new(
     Method::Put,
     "/volumes/{name}/policy",
@@ -32,47 +32,53 @@ pub const SET_POLICY: Endpoint<(), (), PolicyChange> = Endpoint::new(
 pub const START: Endpoint<(), (), NewOperation> = Endpoint::new(
     Method::Post,
     "/volumes/{name}/operation",
-    "Begins a move, a failover, a restore or a reset. The volume shows how it goes on.",
+    "Starts a move, a failover, a restore or a reset. The volume shows the progress.",
 );
 pub const CANCEL: Endpoint = Endpoint::new(
     Method::Delete,
     "/volumes/{name}/operation",
-    "Gives up the operation on a volume, unless it has switched to the new data. Without one, gives up its backup and its check.",
+    "Cancels the operation on a volume, unless it has already switched to the new data. If there \
+     is no operation, cancels the volume's backup and check.",
 );
 pub const ADOPT: Endpoint<(), (), Adoption> = Endpoint::new(
     Method::Post,
     "/volumes/{name}/adopt",
-    "Begins to make data on a node's disk the volume, which may be a new one. The volume shows how it goes on.",
+    "Starts adopting data on a node's disk as the data of a new or existing volume. The volume \
+     shows the progress.",
 );
 pub const SET_ASIDE: Endpoint<Vec<SetAsideData>> = Endpoint::new(
     Method::Get,
     "/set-aside",
-    "Lists the data on the nodes' disks that has been a volume's, and that no task gets.",
+    "Lists the retained volumes: earlier data of volumes that is still on the nodes' disks, and \
+     that no task uses.",
 );
 pub const DECLARE_OFF: Endpoint = Endpoint::new(
     Method::Post,
     "/nodes/{name}/declare-off",
-    "Says that an unreachable node is switched off, so that its fenced tasks are replaced at once, and after a recovery no volume waits for its stamps.",
+    "Declares that an unreachable node is switched off, so that its fenced tasks are replaced at \
+     once, and after a recovery no volume waits for its generation markers.",
 );
 pub const ACKNOWLEDGE: Endpoint = Endpoint::new(
     Method::Post,
     "/volumes/{name}/acknowledge",
-    "Says that somebody has seen the volume's last failover, which ends its condition.",
+    "Acknowledges the volume's last failover, which resolves its condition.",
 );
 pub const BACK_UP: Endpoint<(), BackUpQuery, NewBackup> = Endpoint::new(
     Method::Post,
     "/volumes/{name}/backups",
-    "Begins a backup of a volume, and of those that its tasks write with it. The volumes show how it ends.",
+    "Starts a backup of a volume, and of the other volumes in its consistency group. The volumes \
+     show the result.",
 );
 pub const CHECK: Endpoint<(), (), NewBackup> = Endpoint::new(
     Method::Post,
     "/volumes/{name}/checks",
-    "Begins a check of the volume's repository. The volume shows how it ends.",
+    "Starts a check of the volume's repository. The volume shows the result.",
 );
 pub const ACCEPT: Endpoint = Endpoint::new(
     Method::Post,
     "/volumes/{name}/backups/accept",
-    "Takes the volume's repository as it is now: unknown backups become the cluster's own, and missing ones are given up.",
+    "Accepts the current content of the volume's repository: unknown backups become the cluster's \
+     own, and missing ones are accepted as lost.",
 );
 pub const BACKUPS: Endpoint<Vec<ListedBackup>, BackupsQuery> = Endpoint::new(
     Method::Get,
@@ -88,13 +94,13 @@ pub struct Volume {
     pub id: String,
     /// Unique on its node.
     pub name: String,
-    /// The holder: the only node whose tasks may write the data.
+    /// The primary node: the only node whose tasks may write the data.
     #[serde(rename = "NodeID")]
     pub node_id: String,
-    /// The holder's name, or its id once it is removed.
+    /// The primary node's name, or its id once it is removed.
     pub node: String,
     pub node_state: Option<HolderState>,
-    /// Grows whenever the data or its holder is replaced.
+    /// Increases whenever the data or its primary node is replaced.
     pub epoch: u64,
     pub created_at: String,
     pub driver: String,
@@ -109,11 +115,12 @@ pub struct Volume {
     pub materialized: bool,
     /// The volume has no data yet, and no task gets it. A restore that has failed leaves it so.
     pub awaits_data: bool,
-    /// The cluster was recovered, and a disk may have newer data than this record. Or the holder
-    /// was put back to a snapshot, and a standby has newer data. No task is started or stopped.
+    /// The volume has conflicting data. Either the cluster was recovered, and a disk may have newer
+    /// data than the cluster has on record, or the primary node was reverted to a snapshot, and a
+    /// standby has newer data. No task is started or stopped.
     #[serde(default)]
     pub in_doubt: bool,
-    /// The data is on storage that all nodes reach, and this object stands for one node's way to
+    /// The data is on storage that all nodes reach, and this object represents one node's access to
     /// it.
     pub shared: bool,
     /// Why the volume is not as its policy or its operation asks, and what would help.
@@ -123,7 +130,7 @@ pub struct Volume {
     pub size_bytes: Option<u64>,
     pub policy: VolumePolicy,
     pub copies: Vec<StandbyCopy>,
-    /// The leader would fail over by itself if the holder were lost now.
+    /// The leader would fail over automatically if the primary node were lost now.
     pub failover_armed: bool,
     /// Why it would not, although the policy asks for that.
     #[serde(default)]
@@ -133,17 +140,17 @@ pub struct Volume {
     pub unseen_failover_at: Option<String>,
     /// The id of the backup that is due or running.
     pub running_backup: Option<String>,
-    /// The last backup that has worked.
+    /// The last successful backup.
     pub last_backup: Option<FinishedBackup>,
     /// The last backup, if it has failed.
     pub failed_backup: Option<FailedBackup>,
-    /// The id of the rehearsal that is due or running.
+    /// The id of the restore test that is due or running.
     #[serde(default)]
     pub running_rehearsal: Option<String>,
-    /// The last rehearsal that has passed.
+    /// The last restore test that has passed.
     #[serde(default)]
     pub last_rehearsal: Option<PassedRehearsal>,
-    /// The last rehearsal, if it has failed.
+    /// The last restore test, if it has failed.
     #[serde(default)]
     pub failed_rehearsal: Option<FailedRehearsal>,
     /// The checks of its repository.
@@ -153,8 +160,8 @@ pub struct Volume {
     pub last_operation: Option<EndedOperation>,
     /// Data of earlier epochs that is still on a node.
     pub former: Vec<FormerData>,
-    /// The ids of the other volumes that tasks write together with this one. They are taken at one
-    /// instant.
+    /// The ids of the other volumes that tasks write together with this one. They form a
+    /// consistency group.
     #[serde(default)]
     pub together: Vec<String>,
     /// A sentence for each btrfs image of the volume that is nearly full, or can't grow to what its
@@ -170,8 +177,8 @@ pub struct Volume {
     pub declared: VolumePolicy,
 }
 
-/// Whether a volume's holder answers. `silent` means that it does not, and does not count as down
-/// yet.
+/// Whether a volume's primary node is reachable. `silent` means that it is unreachable, but does
+/// not count as down yet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum HolderState {
@@ -190,7 +197,8 @@ pub enum Layout {
     Btrfs,
 }
 
-/// What replaces a volume's data. A `conversion` to another layout is the leader's own doing.
+/// What replaces a volume's data. A `conversion` to another layout is started automatically by the
+/// leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum OperationKind {
@@ -216,7 +224,7 @@ pub enum OperationStep {
 }
 
 objects! {
-    /// The numbered place of a replica. A global service has the slot 0.
+    /// The number of a replica. A global service has the slot 0.
     pub struct Slot {
         #[serde(rename = "ServiceID")]
         service_id: String,
@@ -228,11 +236,11 @@ objects! {
         #[serde(rename = "NodeID")]
         node_id: String,
         node: String,
-        /// Everything that was written before this time is in the copy. Null until it is whole.
+        /// Everything that was written before this time is in the copy. Null until it is complete.
         as_of: Option<String>,
         /// How long ago that was, by this manager's clock.
         age_ms: Option<u64>,
-        /// Why the copy does not advance.
+        /// Why the copy is not being updated.
         problem: Option<String>,
         /// The node does not have all images of the volume's tasks yet.
         #[serde(default)]
@@ -251,9 +259,9 @@ objects! {
         added_bytes: u64,
         /// For how long containers were frozen.
         pause_ms: u64,
-        /// Trouble that left the backup good.
+        /// A problem that did not affect the backup's validity.
         warning: Option<String>,
-        /// Why it is not of one instant with the backups of the other volumes of its tasks,
+        /// Why it is not crash-consistent with the backups of the other volumes of its tasks,
         /// although their settings allow that.
         split: Option<String>,
         /// The repository has refused to delete a file, so old backups stay in it.
@@ -264,13 +272,13 @@ objects! {
     pub struct RepositoryChecks {
         /// The id of the check that is due or running.
         running: Option<String>,
-        /// The last check that has come to a verdict.
+        /// The last check that has produced a result.
         last: Option<FinishedCheck>,
-        /// A later check that has come to none.
+        /// A later check that failed without a result.
         failed: Option<FailedBackup>,
         /// The backups that the cluster has made and not removed, and that are gone, in words.
         missing: Option<String>,
-        /// The backups that the cluster does not remember, in words.
+        /// The backups that the backup catalog does not list, in words.
         unknown: Option<String>,
     }
 
@@ -287,7 +295,7 @@ objects! {
         damage: Option<String>,
     }
 
-    /// A backup, a check or a rehearsal that has failed.
+    /// A backup, a check or a restore test that has failed.
     pub struct FailedBackup {
         #[serde(rename = "ID")]
         id: String,
@@ -301,7 +309,7 @@ objects! {
         id: String,
         kind: OperationKind,
         step: OperationStep,
-        /// The holder afterwards.
+        /// The new primary node.
         #[serde(rename = "NodeID")]
         node_id: String,
         node: String,
@@ -320,7 +328,7 @@ objects! {
         started_at: Option<String>,
         /// For how long no task could have the volume.
         stopped_ms: u64,
-        /// Why it was given up. The volume is then as it was.
+        /// Why it was aborted. The volume is then unchanged.
         error: Option<String>,
     }
 
@@ -330,24 +338,24 @@ objects! {
         node_id: String,
         node: String,
         epoch: u64,
-        /// It stays until the user removes it. Otherwise it goes once a task has run on the new
-        /// data.
+        /// It stays until the user removes it. Otherwise it is deleted once a task has run on the
+        /// new data.
         kept: bool,
-        /// The local volume as which the node has set it aside. Null until the node has done so.
+        /// The name of the retained volume on that node. Null until the node has created it.
         name: Option<String>,
     }
 
-    /// A local volume with data that has been a cluster volume's. It is never pruned, and can be
-    /// adopted.
+    /// A retained volume: a local volume with the earlier data of a cluster volume. It is never
+    /// pruned, and can be adopted.
     pub struct SetAsideData {
         #[serde(rename = "NodeID")]
         node_id: String,
         node: String,
         /// The name of the local volume.
         name: String,
-        /// The name of the volume whose stamp it has, if the cluster knows that volume.
+        /// The name of the volume whose generation marker it has, if the cluster knows that volume.
         volume: Option<String>,
-        /// The epoch in its stamp.
+        /// The epoch in its generation marker.
         epoch: Option<u64>,
         /// Its epoch is not older than that of the volume's record.
         is_newer: bool,
@@ -361,15 +369,16 @@ objects! {
         /// beginning with a digit.
         #[serde(rename = "ID")]
         id: String,
-        /// The name or id of the node that has the data. Without it, the one that has set it aside,
-        /// or else the holder.
+        /// The name or id of the node that has the data. Without it, the node that has the retained
+        /// volume, or else the primary node.
         node: Option<String>,
-        /// The name of a local volume, which is renamed, or the absolute path of a folder, which is
-        /// copied. Without it, the local volume that has the volume's name.
+        /// The name of a local volume, which is renamed, or the absolute path of a directory, which
+        /// is copied. Without it, the local volume that has the volume's name.
         from: Option<String>,
-        /// Confirms that the holder is switched off. This is required while it does not answer.
+        /// Confirms that the primary node is switched off. This is required while it is
+        /// unreachable.
         node_is_off: bool,
-        /// Accepts that the volumes of a task are not of one instant afterwards.
+        /// Continue even if the volumes of a task will not be from the same point in time.
         force: bool,
     }
 
@@ -382,8 +391,8 @@ objects! {
 
     /// The body of [`BACK_UP`] and [`CHECK`].
     pub struct NewBackup {
-        /// 25 random digits of base 36, beginning with a digit. A repeated request with one id
-        /// makes one backup.
+        /// 25 random base-36 digits, beginning with a decimal digit. Repeating a request with the
+        /// same id creates only one backup.
         #[serde(rename = "ID")]
         id: String,
     }
@@ -395,7 +404,7 @@ objects! {
         #[serde(rename = "ID")]
         id: String,
         name: String,
-        /// The name or id of the holder. Without it, the leader chooses.
+        /// The name or id of the primary node. Without it, the leader chooses.
         node: Option<String>,
         backup: BackupSource,
     } omitempty {
@@ -412,7 +421,7 @@ objects! {
         secret: Option<String>,
         /// The name of the volume that was backed up.
         volume: String,
-        /// The id of restic's snapshot, or its start.
+        /// The id of the restic snapshot, or a prefix of it.
         snapshot: String,
     }
 
@@ -426,14 +435,14 @@ objects! {
         volume_id: Option<String>,
         /// The name of the node that made it.
         host: String,
-        /// What the cluster knows about it.
+        /// Its status in the cluster's backup catalog.
         standing: BackupStanding,
         /// It is `unrecorded`, but the cluster counts it as the volume's own, as after an
         /// acceptance of the repository.
         accepted: bool,
         /// The names of the volumes that a task wrote together with this one.
         with: Vec<String>,
-        /// All backups with the same text here are of one instant.
+        /// All backups with the same value here were captured together, as a consistency group.
         instant: Option<String>,
         /// The size of its files. Null unless the cluster has seen it being made.
         size_bytes: Option<u64>,
@@ -444,19 +453,19 @@ objects! {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct NewOperation {
-    /// 25 random digits of base 36, beginning with a digit. A repeated request with one id starts
-    /// one operation.
+    /// 25 random base-36 digits, beginning with a decimal digit. Repeating a request with the same
+    /// id starts only one operation.
     #[serde(rename = "ID")]
     pub id: String,
     pub kind: OperationKind,
-    /// The name or id of the holder afterwards. Without it, the leader chooses.
+    /// The name or id of the new primary node. Without it, the leader chooses.
     #[serde(default)]
     pub node: Option<String>,
-    /// Confirms that the holder is switched off. This is required while it does not answer.
+    /// Confirms that the primary node is switched off. This is required while it is unreachable.
     #[serde(default)]
     pub node_is_off: bool,
-    /// Accepts that the volumes of a task are not of one instant afterwards, which may corrupt a
-    /// database.
+    /// Continue even if the volumes of a task will not be from the same point in time. A database
+    /// that spans them may be corrupted.
     #[serde(default)]
     pub force: bool,
     /// Required for a restore, and refused otherwise.

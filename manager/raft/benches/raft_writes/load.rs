@@ -35,7 +35,7 @@ impl std::fmt::Display for Measured {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
-            "{:>5} clients  {:>8.0} /s  p50 {:>8.2} ms  p99 {:>8.2} ms  processor {:>6.1} us each, and {:>5.1} us here",
+            "{:>5} clients  {:>8.0} /s  p50 {:>8.2} ms  p99 {:>8.2} ms  CPU {:>6.1} us each, and {:>5.1} us here",
             self.clients,
             self.rate(),
             self.p50.as_secs_f64() * 1e3,
@@ -85,8 +85,8 @@ where
     }
     tokio::time::sleep(WARM_UP).await;
     let used = || {
-        let members = processor_time(pids.iter().copied());
-        (members, processor_time(std::iter::once(std::process::id())))
+        let members = cpu_time(pids.iter().copied());
+        (members, cpu_time(std::iter::once(std::process::id())))
     };
     counting.store(true, Ordering::Relaxed);
     let before = used();
@@ -112,8 +112,8 @@ where
     })
 }
 
-/// Processor time that processes have used so far.
-fn processor_time(pids: impl Iterator<Item = u32>) -> Duration {
+/// CPU time that processes have used so far.
+fn cpu_time(pids: impl Iterator<Item = u32>) -> Duration {
     /// The unit of the CPU times in `/proc`, which is the same on every architecture.
     const TICKS_PER_SECOND: u64 = 100;
     let read = |pid: u32| {

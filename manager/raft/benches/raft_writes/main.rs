@@ -42,7 +42,7 @@ fn main() -> anyhow::Result<()> {
         let directory = args.next().context("a directory is missing")?.into();
         return tokio::runtime::Runtime::new()?.block_on(managers::serve(id, directory));
     }
-    // The load comes from one thread, so that it leaves the processors to the members.
+    // The load comes from one thread, so that it leaves the CPUs to the members.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let numbers = number.into_iter().chain(args);
     let numbers: Vec<u64> = numbers.map(|number| number.parse()).collect::<Result<_, _>>()?;

@@ -4,10 +4,10 @@ use crate::load::KEYS;
 use anyhow::{Context as _, bail, ensure};
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::Access;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_model::session::ManagerPeer;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{
     ClusterId, Node, NodeId, NodeRole, NodeSpec, NodeState, NodeStatus, RaftNodeId, Timestamp,
     testing,
@@ -214,9 +214,9 @@ impl Managers {
         let mut identities = Vec::new();
         for id in 0..=3 {
             let identity = issue(&authority, cluster_id, id, now)?;
-            let folder = directory.join(id.to_string()).join("certs");
-            std::fs::create_dir_all(&folder)?;
-            IdentityFiles::new(folder).store(&identity)?;
+            let dir = directory.join(id.to_string()).join("certs");
+            std::fs::create_dir_all(&dir)?;
+            IdentityFiles::new(dir).store(&identity)?;
             identities.push(identity);
         }
         let own = IdentityHandle::new(Some(identities.swap_remove(0)));

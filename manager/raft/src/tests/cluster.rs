@@ -3,9 +3,9 @@
 use crate::{Disk, Placement, RaftHandle, RaftKey, RaftOptions, RealDisk, StartError, Timing};
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::{Access, Method};
-use shoal_model::session::ManagerPeer;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{
     ClusterId, Node, NodeId, NodeRole, NodeSpec, RaftNodeId, Timestamp, Version, testing,
 };

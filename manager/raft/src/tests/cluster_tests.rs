@@ -258,7 +258,7 @@ async fn moved_member_is_found_at_its_new_address() {
     leader
         .add_member(
             RaftNodeId(moved),
-            shoal_model::session::ManagerPeer { addr: addr(40), ..peer(moved) },
+            shoal_model::messages::session::ManagerPeer { addr: addr(40), ..peer(moved) },
         )
         .await
         .unwrap();
@@ -313,8 +313,9 @@ async fn too_large_and_too_many_are_refused_before_the_log() {
         Err(ProposeError::TooManyActions { actions: 2_001, actions_max: 2_000 })
     ));
     let mut large = create(2);
-    if let shoal_model::command::StoreAction::Create(shoal_model::command::Object::Node(node)) =
-        &mut large
+    if let shoal_model::store::command::StoreAction::Create(
+        shoal_model::store::command::Object::Node(node),
+    ) = &mut large
     {
         node.spec.name = "x".repeat(5 << 20);
     }
@@ -374,7 +375,7 @@ async fn unknown_leader_is_refused_until_somebody_confirms_it() {
     cluster.start(3).await.unwrap();
     eventually("refusals", || cluster.wire.refused() > refused_before + 10).await;
     assert!(cluster.store(3).view().node(written_id(1)).is_none());
-    // The way out: the user names a manager.
+    // The override: the user names a manager.
     cluster.handle(3).roster().set_listed(vec![peer(5)]);
     cluster.has(3, [1]).await;
 }

@@ -15,7 +15,7 @@ fn files(cluster: &Cluster, id: u64) -> Files {
     paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }
 
-fn put_back(files: &Files) {
+fn reverted(files: &Files) {
     files.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
 }
 
@@ -46,7 +46,7 @@ async fn with_a_follower_gone_back(count: u64) -> (Cluster, u64) {
         cluster.write(1).await;
         (1..=count).for_each(|id| cluster.wire.heal(id));
         cluster.stop(follower).await;
-        put_back(&old);
+        reverted(&old);
         cluster.start(follower).await.unwrap();
         // On a busy machine an election can get in between, and a new leader knows of no
         // acknowledgement.
@@ -97,7 +97,7 @@ async fn a_snapshot_is_missed_and_so_are_the_segments_beside_it() {
     for (path, _) in &sound {
         fs::remove_file(path).unwrap();
         assert!(matches!(damage_at_start(&mut cluster, 1).await, LogError::Incomplete { .. }));
-        put_back(&sound);
+        reverted(&sound);
     }
     let (path, snapshot) = &sound[1];
     for at in 0..snapshot.len() {
@@ -108,7 +108,7 @@ async fn a_snapshot_is_missed_and_so_are_the_segments_beside_it() {
             damage_at_start(&mut cluster, 1).await;
         }
     }
-    put_back(&sound);
+    reverted(&sound);
     cluster.start(1).await.unwrap();
     cluster.has(1, 0..2).await;
 }

@@ -171,7 +171,7 @@ async fn what_a_failed_sync_left_is_durable_before_the_log_goes_on() {
 }
 
 #[tokio::test]
-async fn full_disk_stops_the_role_and_a_restart_with_room_recovers() {
+async fn full_disk_stops_the_role_and_a_restart_with_capacity_recovers() {
     let (mut cluster, faults) = with_faulty_leader().await;
     cluster.write(1).await;
     faults.write.store(true, Ordering::Relaxed);
@@ -187,7 +187,7 @@ async fn full_disk_stops_the_role_and_a_restart_with_room_recovers() {
 }
 
 #[tokio::test]
-async fn snapshot_without_room_leaves_nothing_behind() {
+async fn snapshot_without_capacity_leaves_nothing_behind() {
     let (cluster, faults) = with_faulty_leader().await;
     cluster.write(1).await;
     faults.write.store(true, Ordering::Relaxed);

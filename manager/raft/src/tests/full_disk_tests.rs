@@ -57,7 +57,7 @@ fn fill(path: &Path) {
 }
 
 #[tokio::test]
-async fn root_a_full_file_system_stops_the_role_and_room_brings_it_back() {
+async fn root_a_full_file_system_stops_the_role_and_capacity_brings_it_back() {
     assert!(nix::unistd::geteuid().is_root(), "mounting a file system takes root");
     let disk = SmallDisk::new();
     let mut cluster = Cluster::in_dir(disk.path());
@@ -89,7 +89,7 @@ async fn root_a_full_file_system_stops_the_role_and_room_brings_it_back() {
     let error = cluster.start(1).await.unwrap_err();
     let text = crate::error::chain(&error);
     assert!(text.contains("No space left on device"), "{text}");
-    // Room comes from what an interrupted snapshot has left.
+    // The free space comes from what an interrupted snapshot has left.
     std::fs::rename(&ballast, cluster.data_dir(1).join("snapshot.7.tmp")).unwrap();
     cluster.start(1).await.unwrap();
     cluster.leader().await;

@@ -14,7 +14,7 @@ use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use tempfile::TempDir;
 
-/// Room for a dozen small frames, so that segments follow each other quickly.
+/// Space for a dozen small frames, so that segments follow each other quickly.
 const SEGMENT_BYTES: u64 = 8 << 10;
 const BLOCK: usize = 512;
 
@@ -200,7 +200,7 @@ fn files(log: &Log) -> BTreeMap<String, Vec<u8>> {
 }
 
 /// Checks that `log` is refused as damaged and stays untouched, once its file `name` has `content`.
-/// Then mends it.
+/// Then repairs it.
 fn assert_damage(log: &Log, name: &str, content: Option<&[u8]>, what: &str) {
     let path = log.dir.path().join(name);
     let sound = std::fs::read(&path).unwrap();

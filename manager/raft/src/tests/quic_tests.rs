@@ -3,9 +3,9 @@
 use super::cluster::{Clock, create, eventually, node_id, written_id};
 use crate::{Placement, RaftHandle, RaftKey, RaftOptions, RaftRuntime, RealDisk, Timing};
 use async_trait::async_trait;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::Access;
 use shoal_model::rpc::Method;
-use shoal_model::session::ManagerPeer;
 use shoal_model::{ClusterId, NodeRole, RaftNodeId, Timestamp};
 use shoal_store::Store;
 use shoal_store::consensus::Consensus as _;

@@ -1,12 +1,12 @@
-//! What each frame of an answer, and each event of a watch, shows to a caller who is no admin.
+//! Filters each response frame and each watch event for a caller who is not an admin.
 
 use super::sight::Sight;
 use super::texts::Censor;
 use super::{views, volumes};
 use shoal_model::access::{Access, Role};
-use shoal_model::certificate::Certificate;
+use shoal_model::control::redact::Redact as _;
 use shoal_model::control::{ControlRequest, ControlResponse, WatchEvent};
-use shoal_model::redact::Redact as _;
+use shoal_model::ingress::certificate::Certificate;
 use shoal_model::volume::restore::{Decision, Goal, RestoreAnswer};
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The checks of one request, in the order in which the leader makes them.
+//! Admission control: the checks of one request, in the order in which the leader runs them.
 
 use super::sight::{Sight, needs_admin};
 use super::texts::Censor;
@@ -6,9 +6,9 @@ use super::{answer, request, stacks, writes};
 use crate::Failure;
 use shoal_model::Version;
 use shoal_model::access::Access;
-use shoal_model::command::StoreAction;
 use shoal_model::control::{ControlRequest, ControlResponse};
 use shoal_model::stack::Item;
+use shoal_model::store::command::StoreAction;
 use shoal_store::State;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -81,7 +81,7 @@ impl Gate {
             frames.into_iter().map(|frame| answer::frame(censor, &self.request, frame)).collect()
         });
         let mut shown =
-            shown.ok_or_else(|| needs_admin("the answer tells of more than your stacks"))?;
+            shown.ok_or_else(|| needs_admin("the response covers more than your stacks"))?;
         shown.retain(|frame| !answer::is_emptied(frame));
         Ok(shown)
     }

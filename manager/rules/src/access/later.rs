@@ -1,11 +1,13 @@
-//! What the leader does for a deployer long after its request. See docs/explanations/access.md.
+//! Authorises the deferred actions that the leader takes for a deployer, long after its request.
+//! See docs/explanations/access.md.
 //!
 //! A deployer chooses when a job of its deployment ends, when its update fails, and when its tag
 //! moves. So each spec that the leader then makes current is checked as if the deployer asked for
 //! it at that moment. Nothing here looks further at what only admins have changed.
 
 use super::spec::{self, Check};
-use crate::{Failure, images};
+use crate::Failure;
+use crate::access::images;
 use shoal_model::access::{Access, Role};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::stack::Stack;
@@ -170,7 +172,7 @@ impl<'a> Later<'a> {
     }
 }
 
-/// Keeps only the first line of a failure, because a status has room for one refusal.
+/// Keeps only the first line of a failure, because a status holds only one refusal.
 fn first_line(Failure { error, .. }: Failure) -> Failure {
     Failure::new(error.code, error.message.lines().next().unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! What a caller who is no admin may do and see. See docs/explanations/access.md.
+//! What a caller who is not an admin may do and see. See docs/explanations/access.md.
 //!
 //! Any request but an admin's passes a [`Gate`]:
 //!
@@ -18,9 +18,17 @@
 //! one.
 
 mod answer;
+pub mod backup_keys;
+pub(crate) mod exception_users;
+pub mod exceptions;
 mod gate;
+pub mod identities;
+pub mod images;
 mod later;
+pub mod login_providers;
 mod objects;
+pub mod port;
+pub mod quotas;
 mod request;
 mod sight;
 mod spec;

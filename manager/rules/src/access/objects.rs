@@ -9,11 +9,10 @@ use shoal_model::control::request::{
     CreateNetwork, CreateOneOff, CreateSecret, CreateService, PlanChanges, SteerService,
     UpdateSecret, UpdateService,
 };
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::rpc::ErrorCode;
-use shoal_model::{
-    Labels, RecordedStack, Secret, Service, ServiceId, ServiceSpec, TaskId, history,
-};
+use shoal_model::service::history;
+use shoal_model::{Labels, RecordedStack, Secret, Service, ServiceId, ServiceSpec, TaskId};
 use shoal_store::State;
 use std::collections::btree_map::{BTreeMap, Entry};
 

@@ -133,7 +133,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         | Is::DetachContainer(_)
         | Is::NetworkCheck(_)
         | Is::RotateNetworkKeys(_)
-        // The entrance, certificates and alerts.
+        // The ingress, certificates and alerts.
         | Is::GetEntrance(_)
         | Is::ChangeEntrance(_)
         | Is::LeaveEntrance(_)

@@ -1,4 +1,4 @@
-//! Which objects exist for a caller, and what it may do with them.
+//! Which objects are visible to a caller, and what it may do with them.
 
 use crate::Failure;
 use shoal_model::access::allowance::Allowed;

@@ -1,4 +1,4 @@
-//! Takes the names and the ids of hidden objects out of errors, warnings and explanations.
+//! Redacts the names and ids of hidden objects from errors, warnings and explanations.
 //!
 //! The rules write these texts without knowing their reader. A [`Sentence`] says which of its parts
 //! are names, so its wording does not matter. Any other text is searched: a word in backticks
@@ -8,18 +8,18 @@ use super::sight::Sight;
 use crate::problems::affected;
 use shoal_model::TaskState;
 use shoal_model::access::Access;
-use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
+use shoal_model::monitoring::condition::{Condition, ConditionKind as Kind, Severity, Subject};
+use shoal_model::monitoring::sentence::{Phrase, PhraseKind, Sentence};
 use shoal_model::secret::SecretKind;
-use shoal_model::sentence::{Phrase, PhraseKind, Sentence};
 use shoal_model::task::Refusal;
 use shoal_store::State;
 
 /// Stands for a name or an id.
 const HIDDEN: &str = "<hidden>";
 
-/// Whether this reader gets the condition. A certificate and the entrance belong to no stack, but
-/// concern all whose routes depend on them. The same goes for the nodes and the network that
-/// their tasks depend on.
+/// Whether this reader gets the condition. A certificate and the ingress belong to no stack, but
+/// concern all whose routes depend on them. The same goes for the nodes and the network that their
+/// tasks depend on.
 pub fn concerns(state: &State, access: &Access, condition: &Condition) -> bool {
     if access.sees(condition.stack.as_deref()) {
         return true;
@@ -32,14 +32,14 @@ pub fn concerns(state: &State, access: &Access, condition: &Condition) -> bool {
         return tasks.any(|task| access.sees(task.stack()))
             || state.volumes_by_node(id).any(|volume| access.sees(volume.stack()));
     }
-    let is_at_entrance =
-        entrance_trouble(condition.kind).is_some() && condition.severity > Severity::Notice;
-    if is_at_entrance && condition.kind == Kind::RoutePortsClosed {
-        // Even one closed node loses some visitors of every route.
+    let is_at_ingress =
+        ingress_trouble(condition.kind).is_some() && condition.severity > Severity::Notice;
+    if is_at_ingress && condition.kind == Kind::RoutePortsClosed {
+        // Even one closed node loses some clients of every route.
         return state.routes().any(|route| access.sees(route.service.stack()));
     }
     let mut own = state.routes().filter(|route| access.sees(route.service.stack()));
-    (is_at_entrance || matches!(condition.subject, Subject::Certificate(_)))
+    (is_at_ingress || matches!(condition.subject, Subject::Certificate(_)))
         && (affects_reader(state, access, condition)
             || own.any(|route| condition.impairs_route(&route.spec.key)))
 }
@@ -53,9 +53,9 @@ pub fn worded_for(state: &State, access: &Access, condition: &Condition) -> Cond
     if access.sees(None) {
         return condition.clone();
     }
-    let at_entrance = entrance_trouble(condition.kind).map(|it| (it, "shoal route ls"));
+    let at_ingress = ingress_trouble(condition.kind).map(|it| (it, "shoal route ls"));
     let on_nodes = node_trouble(condition.kind).map(|it| (it, "shoal node ls"));
-    if let Some((trouble, command)) = at_entrance.or(on_nodes) {
+    if let Some((trouble, command)) = at_ingress.or(on_nodes) {
         let is_of_node = matches!(condition.subject, Subject::Node(_));
         let node = if is_of_node { format!("node `{}` ", condition.name) } else { String::new() };
         let reason = format!("{node}{trouble}; ask an admin, whose `shoal status` has the details");
@@ -70,14 +70,14 @@ pub fn worded_for(state: &State, access: &Access, condition: &Condition) -> Cond
     condition.reworded(|sentence| censor.sentence(sentence))
 }
 
-/// What the reader of some stacks is told about a condition of the entrance. Its own reason and
+/// What the reader of some stacks is told about a condition of the ingress. Its own reason and
 /// quote may have the host names of other stacks, which a [`Censor`] does not recognise.
-const fn entrance_trouble(kind: Kind) -> Option<&'static str> {
+const fn ingress_trouble(kind: Kind) -> Option<&'static str> {
     Some(match kind {
         Kind::RoutePortsClosed => "the ports for routes are closed on some or all ingress nodes",
-        Kind::DnsRecordStale => "DNS sends visitors of your routes to a node that does not serve",
+        Kind::DnsRecordStale => "DNS sends clients of your routes to a node that does not serve",
         Kind::DnsRecordsFailing => "the cluster can't keep the DNS records of routes up to date",
-        Kind::FloatingAddressFailing => "a floating address may not lead to a node that serves",
+        Kind::FloatingAddressFailing => "a floating IP may not lead to a working node",
         _ => return None,
     })
 }

@@ -3,13 +3,13 @@
 
 use super::texts::Censor;
 use shoal_model::access::Role;
-use shoal_model::certificate::Certificate;
+use shoal_model::control::redact::Redact as _;
 use shoal_model::control::{
     Deployed, Explanation, NetworkView, NodeView, Phase, RouteView, ServicePlan, ServiceProgress,
     ServiceView, StackView,
 };
-use shoal_model::history::{History, SpecVersion};
-use shoal_model::redact::Redact as _;
+use shoal_model::ingress::certificate::Certificate;
+use shoal_model::service::history::{History, SpecVersion};
 use shoal_model::stack::{Fate, Stage, StayReason};
 use shoal_model::volume::earlier::Halt;
 use shoal_model::{Cluster, RecordedStack, Secret, Task, Volume};
@@ -188,6 +188,6 @@ pub(super) fn cluster(cluster: Cluster) -> Cluster {
     cluster.spec.labels.clear();
     cluster.former_managers.clear();
     cluster.backup_policy = None;
-    (cluster.backups, cluster.rehearsals) = Default::default();
+    (cluster.backups, cluster.restore_tests) = Default::default();
     cluster
 }

@@ -1,11 +1,11 @@
 //! What a deployer may do with volumes and their backups.
 //!
-//! It can't vouch for a machine or name a path of one: declaring a holder off and adopting data are
-//! for admins.
+//! It can't declare a machine switched off or name a path of one: declaring a primary node off and
+//! adopting data are for admins.
 
 use super::sight::{Sight, needs_admin};
 use crate::Failure;
-use crate::preview::{may_name, outsiders};
+use crate::validate::preview::{may_name, outsiders};
 use shoal_model::access::Role;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::control::request::{BackUpVolume, ReplaceVolumeData, RestoreVolumes};
@@ -175,7 +175,7 @@ pub(super) fn use_repository(sight: Sight<'_>, repository: &Repository) -> Resul
     Err(needs_admin("no volume of your stacks may use that repository"))
 }
 
-/// Whether an admin has lent the repository to a stack of the caller, which need not exist yet.
+/// Whether an admin has granted the repository to a stack of the caller, which need not exist yet.
 fn is_lent(sight: Sight<'_>, repository: &Repository) -> bool {
     let Repository { location, secret } = repository.clone();
     let entry = Allowed::Backup { location, secret: Some(secret) };
@@ -204,5 +204,9 @@ fn writes_to(policy: &VolumePolicy, repository: &Repository) -> bool {
 }
 
 fn refuse_declaration(holder_is_off: bool) -> Result<(), Failure> {
-    if holder_is_off { Err(needs_admin("`--node-is-off` vouches for a machine")) } else { Ok(()) }
+    if holder_is_off {
+        Err(needs_admin("`--node-is-off` declares that a machine is switched off"))
+    } else {
+        Ok(())
+    }
 }

@@ -4,7 +4,7 @@
 use super::sight::{Sight, needs_admin};
 use super::volumes;
 use crate::Failure;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::volume::DataSource;
 use shoal_model::{RecordedStack, Volume};
 use shoal_store::Entity;
@@ -46,8 +46,8 @@ fn creation(sight: Sight<'_>, object: &Object) -> Result<(), Failure> {
 
 fn change(sight: Sight<'_>, key: ObjectKey) -> Result<(), Failure> {
     match sight.state.get(key) {
-        // A virtual address may take an unused block back from a node. The store refuses or ignores
-        // an unknown object.
+        // A virtual IP may take an unused block back from a node. The store refuses or ignores an
+        // unknown object.
         Some(Entity::Lease(_)) | None => Ok(()),
         Some(stored) => sight.require_deployer(stored.stack()),
     }

@@ -2,14 +2,14 @@
 //!
 //! A node uses addresses of blocks that it has leased, so that a new task changes nothing on other
 //! nodes. When no block is left, an address that another node has leased and does not use changes
-//! its node. Blocks are taken from the bottom of the range, virtual addresses from the top.
+//! its node. Blocks are taken from the bottom of the range, virtual IPs from the top.
 
 use super::blocks::{self, SINGLE};
 use super::error::AllocationError;
 use ipnet::Ipv4Net;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
-use shoal_model::netstate::EndpointId;
+use shoal_model::messages::netstate::EndpointId;
 use shoal_model::network::{AddressLease, Endpoint, NetworkAttachment};
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{Meta, Network, NetworkId, NodeId, Task};
 use shoal_store::{State, holds_node, is_reserved};
 use std::cmp::Reverse;
@@ -75,7 +75,7 @@ impl<'a> Addresses<'a> {
                     for endpoint in
                         given.iter().filter(|it| !is_held || former(it.network_id).is_none())
                     {
-                        self.put_back(endpoint, node);
+                        self.reverted(endpoint, node);
                     }
                     return Err(err);
                 }
@@ -127,7 +127,7 @@ impl<'a> Addresses<'a> {
         shrunk.into_iter().chain(grown).collect()
     }
 
-    fn put_back(&mut self, endpoint: &Endpoint, node: NodeId) {
+    fn reverted(&mut self, endpoint: &Endpoint, node: NodeId) {
         if let Some(book) = self.networks.get_mut(&endpoint.network_id) {
             book.free_of(node).push(endpoint.ipv4);
             let count = book.free_of(node).len();
@@ -316,7 +316,7 @@ impl Book<'_> {
         Ok(())
     }
 
-    /// Describes the holder of the address.
+    /// Describes the owner of the address.
     fn holder(&self, address: Ipv4Addr) -> Option<String> {
         let state = self.state;
         if let Some(id) = state.vip_at(self.network.id, address) {
@@ -342,7 +342,7 @@ impl Book<'_> {
         })
     }
 
-    /// The node's leased but unused addresses, lowest first unless some were put back.
+    /// The node's leased but unused addresses, lowest first unless some were returned.
     fn free_of(&mut self, node: NodeId) -> &mut Vec<Ipv4Addr> {
         let state = self.state;
         let network = self.network;
@@ -396,7 +396,7 @@ impl Book<'_> {
         })
     }
 
-    /// The leased and virtual addresses.
+    /// The leased addresses and the virtual IPs.
     fn occupied(&mut self) -> &mut Occupied {
         let state = self.state;
         let network = self.network;

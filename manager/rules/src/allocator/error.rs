@@ -1,4 +1,4 @@
-//! Why something could not be given out.
+//! Allocation errors.
 
 use ipnet::{IpNet, Ipv4Net};
 use shoal_model::NetworkId;
@@ -56,7 +56,7 @@ pub enum AllocationError {
     /// Every address is in use.
     #[error(
         "network `{network}` ({range}): all {usable} addresses are in use or reserved: \
-         {endpoints} by tasks and containers on {nodes} nodes, {vips} as virtual addresses of \
+         {endpoints} by tasks and containers on {nodes} nodes, {vips} as virtual IPs of \
          services, {resting} in leases of nodes that have left; remove some, or create a larger \
          network"
     )]

@@ -1,10 +1,10 @@
-//! Allocates a service's virtual addresses and published port numbers.
+//! Allocates a service's virtual IPs and published port numbers.
 
 use super::addresses::Addresses;
 use super::error::AllocationError;
-use shoal_model::command::StoreAction;
 use shoal_model::network::ServiceVip;
 use shoal_model::spec::{EndpointMode, PortConfig, Protocol, PublishMode};
+use shoal_model::store::command::StoreAction;
 use shoal_model::{Service, ServiceId};
 use shoal_store::{State, clash};
 use std::collections::BTreeSet;
@@ -15,8 +15,8 @@ pub(crate) const DYNAMIC_PORT_FIRST: u16 = 30_000;
 /// The last of the ports that are given to services which leave the choice to the cluster.
 pub(crate) const DYNAMIC_PORT_LAST: u16 = 32_767;
 
-/// Fills in the virtual addresses and ports that the spec of `service` requests, keeping existing
-/// ones that are still wanted. Returns the changes that must precede the change to the service.
+/// Fills in the virtual IPs and ports that the spec of `service` requests, keeping existing ones
+/// that are still wanted. Returns the changes that must precede the change to the service.
 ///
 /// # Errors
 /// A network is not there, a port belongs to another service, or nothing is left.

@@ -5,8 +5,8 @@ use super::error::AllocationError;
 use super::mesh;
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_model::cluster::DEFAULT_ADDRESS_POOL;
+use shoal_model::cluster::node::MACHINE_NETWORKS_MAX;
 use shoal_model::network::{IpamConfig, NetworkSpec, Subnets};
-use shoal_model::node::MACHINE_NETWORKS_MAX;
 use shoal_model::{Cluster, ClusterSpec, Node, NodeRole};
 use shoal_store::{State, role_now};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -33,7 +33,7 @@ struct UsedRange {
     net: IpNet,
     holder: String,
     /// Only a worker says so, and it claims too much to be believed. It is avoided as long as there
-    /// is other room.
+    /// is another free subnet.
     is_doubtful: bool,
 }
 
@@ -170,7 +170,7 @@ fn taken_by_host(node: &Node, cluster: &Cluster) -> Vec<UsedRange> {
     let pools = &cluster.spec.address_pools;
     let size = cluster.spec.subnet_prefix_len;
     let subnets_in = |prefix_len: u8| 1_u64 << size.saturating_sub(prefix_len).min(32);
-    let room: u64 = pools.iter().map(|pool| subnets_in(pool.prefix_len())).sum();
+    let capacity: u64 = pools.iter().map(|pool| subnets_in(pool.prefix_len())).sum();
     let holder = format!("a host network of node `{}`", node.display_name());
     let is_worker = role_now(node) == NodeRole::Worker;
     let mut all = Vec::new();
@@ -180,7 +180,7 @@ fn taken_by_host(node: &Node, cluster: &Cluster) -> Vec<UsedRange> {
         let more: u64 = met.map(|pool| subnets_in(pool.prefix_len().max(net.prefix_len()))).sum();
         blocked += more;
         // The cluster's IPv6 prefix is random, so no real network lies in it.
-        let is_too_much = (more > 0 && blocked > room.div_ceil(2))
+        let is_too_much = (more > 0 && blocked > capacity.div_ceil(2))
             || overlap(net, mesh::cluster_prefix(cluster.id).into());
         all.push(UsedRange { net, holder: holder.clone(), is_doubtful: is_worker && is_too_much });
     }

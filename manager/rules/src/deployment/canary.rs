@@ -6,13 +6,15 @@
 
 use super::order::{Order, is_deferred, live};
 use super::reversal;
-use super::steps::{Decision, Steps, is_one_off};
-use crate::{Failure, canary, service};
-use shoal_model::command::StoreAction;
+use super::steps::{Decision, Steps};
+use crate::Failure;
+use crate::service::{self, canary};
+use crate::validate::implied_job::is_one_off;
 use shoal_model::control::request::DeployStack;
 use shoal_model::control::{CanaryView, Phase};
 use shoal_model::service::UpdateStatus;
 use shoal_model::stack::{CanaryStage, Deployment, Member, Role, Stack, StackService, Stage};
+use shoal_model::store::command::StoreAction;
 use shoal_model::{Service, Timestamp};
 use shoal_store::State;
 use std::collections::BTreeSet;

@@ -1,19 +1,20 @@
-//! Which [`Dialect`] a stack has. It changes only when a file says so, because the same file gives
-//! other specs in the other dialect.
+//! The compatibility mode ([`Dialect`]) of a stack. It changes only when a file says so, because
+//! the same file gives other specs in the other mode.
 
 use super::project_paths;
 use crate::Failure;
+use shoal_model::cluster::level;
 use shoal_model::control::request::DeployStack;
-use shoal_model::lifecycle::Lifecycle;
-use shoal_model::placement::Together;
+use shoal_model::spec::lifecycle::Lifecycle;
+use shoal_model::spec::placement::Together;
 use shoal_model::stack::Dialect;
 use shoal_model::volume::Protection;
-use shoal_model::{Service, ServiceSpec, level};
+use shoal_model::{Service, ServiceSpec};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The dialect of a file for this stack that names none. A stack that has services and no versions
-/// was deployed by Docker's client.
+/// The compatibility mode for a file of this stack that specifies none. A stack that has services
+/// and no versions was deployed by Docker's client.
 pub fn of_stack(state: &State, name: &str) -> Dialect {
     if let Some(stack) = state.stack_by_name(name) {
         return stack.dialect;
@@ -37,15 +38,15 @@ pub fn many_writers(state: &State, name: &str) -> Vec<String> {
     BTreeSet::from_iter(open.map(|(volume, _)| volume)).into_iter().cloned().collect()
 }
 
-/// The dialect of the stack once the version counts.
+/// The stack's compatibility mode once the version is committed.
 ///
 /// # Errors
-/// The version would take the stack back to Swarm's dialect.
+/// The version would take the stack back to Swarm's defaults.
 pub(crate) fn after(state: &State, request: &DeployStack) -> Result<Dialect, Failure> {
     let before = state.stack_by_name(&request.name).map(|stack| stack.dialect);
     if before == Some(Dialect::Compose) && request.dialect == Dialect::Swarm {
         return Err(Failure::precondition(format!(
-            "stack `{}` has the dialect `compose`, and in the dialect `swarm` its services could \
+            "stack `{}` uses Compose's defaults, and with Swarm's defaults its services could \
              start without their data: remove `x-dialect` from the file, or upgrade this client",
             request.name
         )));
@@ -72,9 +73,9 @@ pub(crate) fn check_update(
     let mut live = state.services_of_stack(stack).into_iter().filter(|it| !it.pending_delete);
     live.find(|it| needs_dialect(&it.spec)).map_or(Ok(()), |service| {
         Err(Failure::precondition(format!(
-            "stack `{stack}` has the dialect `compose`, and as `docker stack deploy` reads its file, \
-             service `{}` could start without the files and the data of its binds: use `shoal stack \
-             deploy`, which takes the same arguments",
+            "stack `{stack}` uses Compose's defaults, and with those of `docker stack deploy`, \
+             service `{}` could start without the files and the data of its binds: use `shoal \
+             stack deploy`, which takes the same arguments",
             service.spec.name
         )))
     })

@@ -1,5 +1,5 @@
-//! Refuses a version with a service that no node can run. A node that is away or a task that is
-//! stopping may change that by itself, so such a version is accepted, and waits.
+//! Refuses a version with a service that no node can run. If the obstacle is temporary, such as a
+//! node that is down or a task that is stopping, the version is accepted, and waits.
 
 use crate::Failure;
 use shoal_model::TaskState;

@@ -4,16 +4,15 @@
 //! entry. `loops::deployer` then carries it out. Both take each step from `steps`, so what the
 //! validation accepts is what happens. `order` says which service is next.
 //!
-//! `reversal` says when a deployment goes back, and which services go with it. `canary` has the
-//! rules for a deployment that is first tried on a share of the requests. `restoration` prepares an
-//! earlier version for a user's rollback, and `standing` tells the user what each service runs
-//! afterwards. `new_volumes` keeps a service from starting empty beside its backups.
-//! `sparing` says which services with data a rollback leaves alone, and `volume_sharing` which may
-//! be updated start-first. Both depend on what `sqlite` asks the nodes. `lost_routes` finds the
-//! sites that a version would take offline, `orphans` the services that it no longer has, and
-//! `taken_ports` the new ports that other programs use.
+//! `reversal` says when a deployment is rolled back, and which services are rolled back with it.
+//! `canary` has the rules for a deployment that is first tried on a share of the requests.
+//! `restoration` prepares an earlier version for a user's rollback, and `standing` tells the user
+//! what each service runs afterwards. `new_volumes` keeps a service from starting empty beside its
+//! backups. `sparing` says which services with data a rollback leaves alone, and `volume_sharing`
+//! which may be updated start-first. Both depend on what `sqlite` asks the nodes. `lost_routes`
+//! finds the sites that a version would take offline, `orphans` the services that it no longer has,
+//! and `taken_ports` the new ports that other programs use.
 
-pub mod binds;
 pub mod canary;
 pub mod dialect;
 pub mod feasibility;
@@ -23,6 +22,7 @@ pub mod order;
 pub mod orphans;
 pub mod passwords;
 pub mod project_paths;
+pub mod removal;
 pub mod restoration;
 pub mod reversal;
 pub mod sparing;

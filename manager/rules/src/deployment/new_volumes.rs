@@ -1,26 +1,26 @@
-//! The volumes that a version would make, and the backups that they may get in place of no data.
+//! The volumes that a version would create, and the backups from which they may be restored instead
+//! of starting empty.
 //!
 //! Their restores begin in the entry that commits the version, and no service is released before
 //! they have ended. So nothing depends on the client that has asked for them.
 
 use super::steps::{Decision, Steps};
-use crate::volumes::changes::operation;
-use crate::volumes::earlier::{self, Finding};
-use crate::volumes::protection;
+use crate::data::volumes::changes::operation;
+use crate::data::volumes::earlier::{self, Finding};
+use crate::data::volumes::protection;
 use crate::{Failure, validate};
-use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::cluster::level;
 use shoal_model::control::Deployed;
 use shoal_model::control::request::{DeployStack, ReviewNewVolumes};
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::{Content, SecretData, Stack, StackSecret, StackService};
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::volume::earlier::{Halt, Lookup};
 use shoal_model::volume::feed::{BackupQuery, ListedBackup};
 use shoal_model::volume::programs::check_programs;
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{DataSource, Repository};
-use shoal_model::{
-    NodeId, OperationId, RecordedStack, ServiceSpec, Timestamp, Volume, VolumeId, level,
-};
+use shoal_model::{NodeId, OperationId, RecordedStack, ServiceSpec, Timestamp, Volume, VolumeId};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -118,7 +118,7 @@ pub fn check(state: &State, stack: &Stack, services: &[&StackService]) -> Result
             && ended_at >= Some(stack.deployment.started_at)
         {
             return Err(Failure::precondition(format!(
-                "failed to restore volume `{}`: {why}; mend that and deploy again",
+                "failed to restore volume `{}`: {why}; fix that and deploy again",
                 volume.name
             )));
         }
@@ -157,8 +157,8 @@ impl VolumePlan {
         }
         let decision = match &request.from_backups {
             Some(_) if findings.is_empty() => {
-                let text = "no volume with backups is new, so this begins no restore: to replace \
-                            the data of a volume, use `shoal volume restore`";
+                let text = "no volume with backups is new, so nothing is restored: to replace the \
+                            data of a volume, use `shoal volume restore`";
                 plan.warnings.extend(new.is_empty().then(|| text.to_owned()));
                 return Ok(plan);
             }
@@ -326,7 +326,7 @@ fn any_node(state: &State, spec: &ServiceSpec, repository: &Repository) -> Optio
 }
 
 /// Whether a plan may open the repository: the version brings the secret's data itself, or a volume
-/// uses the repository already. A plan may be of a stranger's file, which could name the cluster's
+/// uses the repository already. A plan may be of an untrusted file, which could name the cluster's
 /// secret and a server of its own.
 fn may_plan_with(state: &State, steps: &Steps<'_>, repository: &Repository) -> bool {
     let mut used = state.volumes().filter_map(|volume| volume.policy.backup.as_ref());

@@ -1,11 +1,15 @@
 //! The order of a deployment: which service may be released, and which must restart because of
 //! another.
 
-use super::steps::is_one_off;
 use super::{new_volumes, standing};
-use crate::crashes::Crashes;
-use crate::database::is_database;
-use crate::{Moment, group_waits, implied_job, progress, slow_start};
+use crate::Moment;
+use crate::data::database::is_database;
+use crate::orchestrator::group_waits;
+use crate::service::progress;
+use crate::task::crashes::Crashes;
+use crate::task::slow_start;
+use crate::validate::implied_job;
+use crate::validate::implied_job::is_one_off;
 use shoal_model::control::{MemberView, Phase, ServiceProgress};
 use shoal_model::spec::FailureAction;
 use shoal_model::stack::{

@@ -1,6 +1,6 @@
 //! The warning for a deployment that gives a database a new password.
 
-use crate::database::is_database;
+use crate::data::database::is_database;
 use shoal_model::ServiceSpec;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::StackService;

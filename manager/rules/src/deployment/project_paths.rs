@@ -1,11 +1,12 @@
-//! What the paths of a stack's project have become, and what keeps a change of that from starting a
-//! service without its data. See docs/reference/project-files.md.
+//! Whether each relative bind mount of a stack is an uploaded bind mount or a data directory, and
+//! the checks that keep a change of that from starting a service without its data. See
+//! docs/reference/bind-mounts.md.
 
 use super::steps::Steps;
 use crate::Failure;
-use shoal_model::project_files::{PATH_LABEL, VOLUME_KEY_PREFIX, repository_of};
 use shoal_model::spec::{Mount, MountKind};
 use shoal_model::stack::Stack;
+use shoal_model::storage::uploaded_mount::{PATH_LABEL, VOLUME_KEY_PREFIX, repository_of};
 use shoal_model::{ContainerSpec, ServiceSpec};
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -19,7 +20,7 @@ pub fn sources(state: &State, stack: &str) -> Vec<String> {
     let mut all = Vec::<&str>::new();
     for spec in declared.chain(running) {
         let container = &spec.task.container;
-        all.extend(container.mounts.iter().filter_map(|mount| Some(data_folder(mount)?.0)));
+        all.extend(container.mounts.iter().filter_map(|mount| Some(data_directory(mount)?.0)));
         let images = container.image_mounts.iter().map(|mount| mount.image.as_str());
         all.extend(images.filter(|image| repository_of(image).is_some()));
     }
@@ -59,33 +60,33 @@ pub(crate) fn check(
                  there stays in `{source}` on its nodes"
             ));
         }
-        if let Some((volume, path)) = data_folder(old)
+        if let Some((volume, path)) = data_directory(old)
             && has_files_at(new, target)
         {
             if steps.is_rollback {
                 return Err(Failure::precondition(format!(
-                    "in that version `{path}` was no volume, so service `{service}` would run \
+                    "in that version `{path}` was not a volume, so service `{service}` would run \
                      without the data in `{volume}`: deploy that version's files instead"
                 )));
             }
             warnings.push(format!(
-                "service `{service}` no longer gets the data of `{path}`, which is set aside in \
-                 volume `{volume}`"
+                "service `{service}` no longer gets the data of `{path}`, which is kept in volume \
+                 `{volume}`"
             ));
         }
     }
     Ok(warnings)
 }
 
-/// The name of the volume and the path of its folder, if the mount is that of a folder for data.
-fn data_folder(mount: &Mount) -> Option<(&str, &str)> {
+/// The name of the volume and the path of its directory, if the mount is a data directory.
+fn data_directory(mount: &Mount) -> Option<(&str, &str)> {
     let MountKind::Volume { name, labels, .. } = &mount.kind else { return None };
     Some((name.as_str(), labels.get(PATH_LABEL)?.as_str()))
 }
 
-/// Whether the spec mounts files of its project, or a folder for data.
+/// Whether the spec has an uploaded bind mount or a data directory.
 pub(super) fn has_any(spec: &ContainerSpec) -> bool {
-    spec.mounts.iter().any(|mount| data_folder(mount).is_some())
+    spec.mounts.iter().any(|mount| data_directory(mount).is_some())
         || spec.image_mounts.iter().any(|mount| repository_of(&mount.image).is_some())
 }
 

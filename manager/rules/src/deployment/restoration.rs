@@ -3,14 +3,15 @@
 //! Configs belong to their version, and get their old data back. Secrets keep today's unless the
 //! user asks otherwise, because an old password has been replaced for a reason.
 
-use crate::{Failure, rollback};
+use crate::Failure;
+use crate::orchestrator::rollback;
 use shoal_model::ServiceSpec;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::{Content, DeploymentState, Item, SecretData, Stack, StackSecret};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-const WAY_OUT: &str = "`--restore-secrets` brings back that of the earlier version";
+const WAY_OUT: &str = "`--restore-secrets` restores the earlier version's secrets";
 
 /// Gives the items the secrets and configs that they are deployed with. Returns a warning for each
 /// secret that stays different from that version's.
@@ -42,7 +43,7 @@ pub fn prepare(state: &State, items: &mut Vec<Item>, restores_secrets: bool) -> 
 }
 
 /// Refuses a rollback to version `number` whose prepared `items` are what runs already. It would
-/// succeed, and mend nothing.
+/// succeed, and fix nothing.
 pub fn check_effect(
     state: &State,
     stack: &Stack,
@@ -80,7 +81,7 @@ fn keep_data(state: &State, secret: &mut StackSecret) -> Option<String> {
         .filter(|_| secret.data != SecretData::External)?;
     let today = SecretData::Written { id: stored.id, revision: stored.newest.number };
     let then = std::mem::replace(&mut secret.data, today);
-    (then != secret.data).then(|| format!("secret `{name}` keeps its present data: {WAY_OUT}"))
+    (then != secret.data).then(|| format!("secret `{name}` keeps its current data: {WAY_OUT}"))
 }
 
 /// Keeps each secret that the service has today in the place of one of another name, and adds that

@@ -1,17 +1,21 @@
-//! When a deployment goes back, and which of its services go with it. See docs/reference/stacks.md.
+//! When a deployment is rolled back, and which of its services are rolled back with it. See
+//! docs/reference/stacks.md.
 //!
-//! Each member notes what the deployment has done to it, so the way back needs nothing but the
+//! Each member notes what the deployment has done to it, so a rollback needs nothing but the
 //! store. A reversal never removes a service, runs a job or touches a service with data.
 
 use super::order::{Order, is_deferred, live};
-use super::steps::{Decision, is_one_off};
+use super::steps::Decision;
+use crate::Failure;
 use crate::access::Later;
-use crate::crashes::Crashes;
-use crate::{Failure, progress, rollback, service};
+use crate::orchestrator::rollback;
+use crate::service::{self, progress};
+use crate::task::crashes::Crashes;
+use crate::validate::implied_job::is_one_off;
 use shoal_model::control::Phase;
-use shoal_model::history::{self, Rollout, SpecVersion};
-use shoal_model::schedule::RunState;
+use shoal_model::primitives::schedule::RunState;
 use shoal_model::service::UpdateStatus;
+use shoal_model::service::history::{self, Rollout, SpecVersion};
 use shoal_model::spec::FailureAction;
 use shoal_model::stack::{
     Deployment, DeploymentState, Fate, Member, MemberChange, Reversal, Role, Stack, Stage,

@@ -5,15 +5,16 @@
 //! A web application with uploads is not spared, because its site would stay broken.
 
 use super::sqlite::{self, Answers};
-use super::steps::{Steps, is_one_off};
+use super::steps::Steps;
 use crate::Failure;
-use crate::database::is_database;
+use crate::data::database::is_database;
+use crate::validate::implied_job::is_one_off;
 use shoal_model::control::SparedService;
 use shoal_model::control::request::DeployStack;
+use shoal_model::image::stack_images::REGISTRY;
 use shoal_model::secret::SecretKind;
 use shoal_model::spec::MountKind;
 use shoal_model::stack::{Content, Item, SecretData, StackService};
-use shoal_model::stack_images::REGISTRY;
 use shoal_model::{Service, ServiceSpec};
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -162,8 +163,8 @@ pub fn keep_configs(state: &State, items: &mut [Item], spared: &[String]) -> Vec
         }
         config.data = SecretData::Written { id: stored.id, revision: stored.newest.number };
         Some(format!(
-            "config `{name}` stays as it is, because service `{user}` has data: `--include {user}` \
-             takes both back"
+            "config `{name}` stays as it is, because service `{user}` has data: `--include \
+             {user}` rolls both back"
         ))
     };
     items.iter_mut().filter_map(keep).collect()
@@ -186,8 +187,8 @@ pub fn left_behind(
         };
         let text = format!(
             "service `{name}` stays as it is, because it has data, which version {number} may not \
-             have or understand. To take it back too, run \
-             `shoal stack rollback --to {number}{prune} --include {name} {stack}`"
+             have or understand. To roll it back too, run `shoal stack rollback --to \
+             {number}{prune} --include {name} {stack}`"
         );
         Some((name.clone(), text))
     };

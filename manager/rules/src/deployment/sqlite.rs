@@ -1,6 +1,6 @@
 //! Which services have an SQLite file, by what their nodes say when a version is committed.
 
-use shoal_model::sqlite::DataDirectory;
+use shoal_model::storage::sqlite::DataDirectory;
 use shoal_model::{NodeId, Service};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,7 +37,7 @@ pub(super) fn suspicion(state: &State, service: &Service, answers: &Answers) -> 
         directories.iter().find_map(|it| match answers.get(&id).and_then(|all| all.get(it)) {
             Some(false) => None,
             Some(true) => Some("it has an SQLite file".to_owned()),
-            None => Some("its node has not said whether it has an SQLite file".to_owned()),
+            None => Some("its node has not reported whether it has an SQLite file".to_owned()),
         })
     })
 }

@@ -1,14 +1,15 @@
 //! Says which version each service runs after a deployment that has not simply completed.
 
-use super::steps::is_one_off;
 use crate::orchestrator::Proofs;
-use crate::rollback;
+use crate::orchestrator::rollback;
 use crate::task::serves;
-use shoal_model::control::{Running, VersionStanding};
-use shoal_model::proof::Proof;
+use crate::validate::implied_job::is_one_off;
+use shoal_model::cluster::level;
+use shoal_model::control::{Running, VersionStatus};
 use shoal_model::service::UpdateState;
 use shoal_model::stack::{DeploymentState, Fate, Member, Role, Stack, Stage, StayReason};
-use shoal_model::{Service, ServiceMode, TaskState, Timestamp, level};
+use shoal_model::task::proof::Proof;
+use shoal_model::{Service, ServiceMode, TaskState, Timestamp};
 use shoal_store::State;
 
 /// What a member runs now. `None` unless the deployment has failed, goes back, or has a canary.
@@ -17,7 +18,7 @@ pub(super) fn of(
     stack: &Stack,
     member: &Member,
     now: Timestamp,
-) -> Option<VersionStanding> {
+) -> Option<VersionStatus> {
     let is_wanted = stack.current.state == DeploymentState::Failed
         || stack.current.is_rolled_back
         || stack.undecided_canary().is_some();
@@ -41,7 +42,7 @@ pub(super) fn of(
         Some(name) => format!("{note}, with the previous data of secret `{name}`"),
         None => note,
     };
-    Some(VersionStanding { runs, note })
+    Some(VersionStatus { runs, note })
 }
 
 /// Whether an update or a rollback has failed after it had stopped all old tasks. A new task that

@@ -1,20 +1,23 @@
 //! The writes that give one network, secret or service what a version declares. An object that
 //! already has it needs no write, so a step can be repeated.
 
-use crate::volumes::mount_changes::MountChanges;
-use crate::volumes::{protection, review, writers};
-use crate::{
-    Failure, IdSource, access, defaults, detours, implied_job, network, preview, progress,
-    rollback, secret, service, validate,
-};
-use shoal_model::command::{Object, StoreAction};
+use crate::data::volumes::mount_changes::MountChanges;
+use crate::data::volumes::{protection, review, writers};
+use crate::ingress::access_bypass;
+use crate::orchestrator::rollback;
+use crate::service::{self, network, progress, secret};
+use crate::task::defaults;
+use crate::validate::implied_job::is_one_off;
+use crate::validate::{self, implied_job, preview};
+use crate::{Failure, IdSource, access};
 use shoal_model::control::Phase;
 use shoal_model::control::request::CreateSecret;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::secret::{OnChange, SecretRef};
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::MountKind;
 use shoal_model::stack::{Content, Item, SecretData, StackNetwork, StackSecret, StackService};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{
     Labels, NetworkId, Secret, SecretId, Service, ServiceId, ServiceSpec, StackId, Timestamp,
 };
@@ -53,11 +56,6 @@ pub(crate) fn is_of(stack: &str, labels: &Labels) -> bool {
 /// for Docker's client.
 pub fn may_take(stack: &str, is_confined: bool, labels: &Labels, recorded: Option<&str>) -> bool {
     is_of(stack, labels) && (!is_confined || recorded == Some(stack))
-}
-
-/// Whether the service is a job that runs whenever it is created or changed.
-pub(crate) const fn is_one_off(spec: &ServiceSpec) -> bool {
-    spec.job.is_some() && spec.schedule.is_none()
 }
 
 impl<'a> Steps<'a> {
@@ -161,7 +159,7 @@ impl<'a> Steps<'a> {
         }
         let in_file = Vec::from_iter(self.services().into_iter().map(|it| it.spec.name.as_str()));
         let mut warnings = review::warnings_in_file(state, &spec, self.is_rollback, &in_file);
-        warnings.extend(detours::warnings(state, &spec));
+        warnings.extend(access_bypass::warnings(state, &spec));
         warnings.extend(self.preview.into_iter().flat_map(|_| preview::warnings(&wanted.spec)));
         warnings.extend(rollback::withheld_data_warnings(state, &spec));
         let rolled_back = stored.filter(|_| self.is_rollback);
@@ -169,7 +167,8 @@ impl<'a> Steps<'a> {
             .is_some_and(|stored| rollback::with_guards(state, stored, spec.clone()) != spec)
         {
             warnings.push(format!(
-                "a route of service `{name}` loses its present guard, which that version did not have"
+                "a route of service `{name}` loses its current access control, which that version \
+                 did not have"
             ));
         }
         warnings
@@ -239,7 +238,7 @@ impl<'a> Steps<'a> {
         };
         self.check_owner(name, &stored.spec.labels, stored.stack())?;
         if stored.canary().is_some() {
-            return Err(crate::canary::undecided(stored));
+            return Err(crate::service::canary::undecided(stored));
         }
         if stored.spec.mode_name() != spec.mode_name() {
             return Err(Failure::precondition(format!(

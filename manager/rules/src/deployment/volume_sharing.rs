@@ -2,9 +2,10 @@
 //! docs/guides/volumes.md.
 
 use super::sqlite::{self, Answers};
-use crate::database::is_database;
+use crate::data::database::is_database;
+use shoal_model::ServiceSpec;
+use shoal_model::cluster::level;
 use shoal_model::spec::{NodeNetwork, OnPartition, UpdateOrder};
-use shoal_model::{ServiceSpec, level};
 use shoal_store::State;
 
 /// Whether the spec says `order: start-first` and writes a named volume.
@@ -24,7 +25,10 @@ pub fn obstacle(state: &State, spec: &ServiceSpec, answers: &Answers) -> Option<
     let is_fenced = spec.effective_on_partition() == OnPartition::Stop
         || policies.into_iter().any(|copies| copies.failover_within.is_some());
     let clauses = [
-        (is_database(spec), "it is a database, which a second server on its files destroys"),
+        (
+            is_database(spec),
+            "it is a database, which a second server on the same files would corrupt",
+        ),
         (is_fenced, "its tasks are fenced, so a slot never runs twice"),
         (spec.task.node_network == Some(NodeNetwork::Host), "it uses the network of its host"),
         (spec.host_ports().next().is_some(), "both tasks would need the same port of their node"),

@@ -1,7 +1,7 @@
-//! The question before Traefik's labels open something.
+//! The confirmation that is required before Traefik's labels expose a route.
 
 use shoal_model::control::Review;
-use shoal_model::traefik::TraefikSettings;
+use shoal_model::route::traefik::TraefikSettings;
 use shoal_store::State;
 use shoal_traefik::Translation;
 use std::collections::BTreeSet;

@@ -4,6 +4,7 @@
 //! its own.
 
 mod labels;
+pub mod node_loss;
 pub mod nodes;
 pub mod replacement;
 pub mod secrets;
@@ -12,12 +13,12 @@ mod spelling;
 mod stacks;
 mod volumes;
 
-use crate::lookups::Lookups;
+use crate::ingress::dns_lookups::Lookups;
 use shoal_model::Timestamp;
 use shoal_model::control::{PlannedChange, Review};
 use shoal_store::State;
 
-/// Judges a change. An object that does not exist gets no objection, as the change itself reports
+/// Checks a change. An object that does not exist gets no objection, as the change itself reports
 /// that.
 pub fn review(
     state: &State,

@@ -1,9 +1,11 @@
-//! What the drain or the removal of a node means for the data on it, and for its visitors.
+//! What the drain or the removal of a node means for the data on it, and for the clients of its
+//! routes.
 
-use crate::data::{self, NodeData};
-use crate::entrance::sole_way_in;
-use crate::group_waits;
-use crate::lookups::{Advice, Fate, Lookups, advise_without};
+use crate::Failure;
+use crate::data::inventory::{self, NodeData};
+use crate::ingress::dns_lookups::{Advice, Fate, Lookups, advise_without};
+use crate::ingress::sole_way_in;
+use crate::orchestrator::group_waits;
 use shoal_model::control::{GroupWait, Review};
 use shoal_model::{NodeId, NodeState, Timestamp, Volume};
 use shoal_store::State;
@@ -23,7 +25,7 @@ pub(super) fn drain(state: &State, id: NodeId, now: Timestamp) -> Review {
     let node = state.node_name(id);
     let mut lines = String::new();
     let mut warnings = Vec::new();
-    for data in data::on_node(state, id) {
+    for data in inventory::on_node(state, id) {
         match data {
             NodeData::Volume(volume) if !binds_replicas(state, volume) => {}
             NodeData::Volume(volume) => {
@@ -47,10 +49,6 @@ pub(super) fn drain(state: &State, id: NodeId, now: Timestamp) -> Review {
             }
             NodeData::Unmanaged(files) => {
                 let advice = files.advice();
-                // Many images have a `VOLUME` for a cache, so only a database refuses a drain.
-                if files.is_database() {
-                    lines += &format!("  {files}, which would start empty elsewhere: {advice}\n");
-                }
                 warnings.push(format!(
                     "{files} stays on {node}, and tasks on other nodes start without it: {advice}"
                 ));
@@ -60,18 +58,46 @@ pub(super) fn drain(state: &State, id: NodeId, now: Timestamp) -> Review {
     // The drain of a node that is down stops nothing.
     let is_down = state.node(id).is_none_or(|node| node.status.state == NodeState::Down);
     let stops_tasks = !lines.is_empty() && !is_down;
-    let refusal = stops_tasks.then(|| {
+    let stop_refusal = stops_tasks.then(|| {
         format!(
             "node `{node}` is not drained, because tasks have their data on it:\n{lines}Use \
              `shoal node drain --move-volumes` to move the data first, or --force to stop these \
              tasks until the node is activated."
         )
     });
+    let refusal = match (database_refusal(state, id), stop_refusal) {
+        (Some(first), Some(second)) => Some(format!("{first}\n{second}")),
+        (first, second) => first.or(second),
+    };
     let group_refusal = group_waits::drain_refusal(state, id, now.into());
     let group_waits = group_waits::waits_on(state, id, now.into())
         .into_iter()
         .map(|wait| GroupWait { task: wait.task.name(), reason: wait.describe(state).to_string() });
     Review { refusal, warnings, group_refusal, group_waits: group_waits.collect() }
+}
+
+/// Refuses the plan of a drain that would start a database without its data.
+pub fn check_drain_keeps_databases(state: &State, id: NodeId) -> Result<(), Failure> {
+    database_refusal(state, id).map_or(Ok(()), |why| Err(Failure::precondition(why)))
+}
+
+/// Many images have a `VOLUME` for a cache, so only a database's refuses a drain.
+fn database_refusal(state: &State, id: NodeId) -> Option<String> {
+    let node = state.node(id).filter(|node| !node.is_down())?.display_name();
+    let lines = inventory::on_node(state, id).into_iter().filter_map(|data| match data {
+        NodeData::Unmanaged(files) if files.is_database() => {
+            Some(format!("  {files}: {}\n", files.advice()))
+        }
+        NodeData::Volume(_) | NodeData::HostPath { .. } | NodeData::Unmanaged(_) => None,
+    });
+    let lines = String::from_iter(lines);
+    (!lines.is_empty()).then(|| {
+        format!(
+            "node `{node}` is not drained, because a database would start empty on another \
+             node:\n{lines}--move-volumes can't move an anonymous volume. With --force the \
+             database starts WITHOUT its data, and does not get it back when the node is activated."
+        )
+    })
 }
 
 /// The warnings about a node's removal, which the user reads once it is done.
@@ -85,7 +111,7 @@ pub(super) fn removal_warnings(state: &State, lookups: &Lookups, id: NodeId) -> 
         });
         [format!("the join tokens were rotated: {}", former.advice())].into_iter().chain(root)
     });
-    let data = data::on_node(state, id).into_iter().filter_map(|data| match data {
+    let data = inventory::on_node(state, id).into_iter().filter_map(|data| match data {
         NodeData::Volume(volume) => binds_replicas(state, volume).then(|| {
             format!(
                 "the {} was on that node: its tasks wait for `shoal volume failover`, `restore` or `reset`",
@@ -100,10 +126,10 @@ pub(super) fn removal_warnings(state: &State, lookups: &Lookups, id: NodeId) -> 
             Some(format!("{files} was on that node: tasks on other nodes start without it"))
         }
     });
-    let visitors = sole_way_in(state, id)
-        .map(|reason| format!("visitors do not reach the sites any more, because {reason}"));
+    let users = sole_way_in(state, id)
+        .map(|reason| format!("clients can no longer reach the sites, because {reason}"));
     let records = advise_without(state, lookups, id).into_iter().map(|advice| advice.text());
-    tokens.chain(data).chain(visitors).chain(records).collect()
+    tokens.chain(data).chain(users).chain(records).collect()
 }
 
 /// Refuses to remove the last working node that a name leads to.
@@ -131,11 +157,11 @@ pub(super) fn machine_refusal(state: &State, id: NodeId, purge: bool) -> Option<
     }
     if let Some(reason) = sole_way_in(state, id) {
         return Some(format!(
-            "visitors would not reach the sites any more, because {reason}: mend that, or use --force"
+            "clients could no longer reach the sites, because {reason}: fix that, or use --force"
         ));
     }
     let (mut volumes, mut lines) = (Vec::new(), Vec::new());
-    for data in data::on_node(state, id) {
+    for data in inventory::on_node(state, id) {
         match data {
             // No slot is bound to the volume of a global or a removed service, but a purge deletes
             // its data too.
@@ -176,7 +202,8 @@ pub(super) fn spare_data(
     let way_out = if has_copy && !is_safe_elsewhere {
         "has a standby copy there, which may be all that is left of it: use `shoal volume failover`"
     } else if purge && volume.status.former.iter().any(|former| former.node_id == id) {
-        "has earlier data set aside there: remove that with `shoal volume rm` on the machine"
+        "has earlier data in a retained volume there: remove that with `shoal volume rm` on the \
+         machine"
     } else {
         return None;
     };

@@ -1,13 +1,13 @@
 //! What becomes of a node's data when another machine takes its place. No volume is emptied without
-//! the user's word.
+//! the user's confirmation.
 
 use super::nodes::spare_data;
-use crate::data::{self, NodeData};
-use crate::lookups::{Lookups, advise_without};
-use crate::replica_group;
-use crate::volumes::changes::backup_as_of;
-use crate::volumes::failover::{self, Failover};
-use crate::volumes::placement::mates;
+use crate::data::inventory::{self, NodeData};
+use crate::data::replica_group;
+use crate::data::volumes::changes::backup_as_of;
+use crate::data::volumes::failover::{self, Failover};
+use crate::data::volumes::placement::mates;
+use crate::ingress::dns_lookups::{Lookups, advise_without};
 use shoal_model::control::{HeldVolume, Pin, Replacement, Rescue};
 use shoal_model::spec::MountKind;
 use shoal_model::volume::place::RepositoryLocation;
@@ -24,7 +24,7 @@ const SYSTEM_PATHS: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/run"];
 pub fn plan(state: &State, lookups: &Lookups, node: &Node, now: Timestamp) -> Replacement {
     let is_lost = state.ready_node(node.id).is_none();
     let (mut volumes, mut left_behind) = (Vec::new(), Vec::new());
-    for data in data::on_node(state, node.id) {
+    for data in inventory::on_node(state, node.id) {
         match data {
             NodeData::Volume(it) if !it.materialized || it.is_shared() || it.status.awaits_data => {
             }
@@ -42,10 +42,10 @@ pub fn plan(state: &State, lookups: &Lookups, node: &Node, now: Timestamp) -> Re
         }
     }
     volumes.sort_by(|one, other| one.name.cmp(&other.name));
-    let folders = folders(state, node.id);
+    let directories = directories(state, node.id);
     let mut notes = notes(state, node.id, &volumes);
-    notes.extend(folders.iter().map(|(service, path)| {
-        format!("the folder {path}, which service {service} writes to, is NOT taken along")
+    notes.extend(directories.iter().map(|(service, path)| {
+        format!("the directory {path}, which service {service} writes to, is NOT copied")
     }));
     notes.extend(
         advise_without(state, lookups, node.id).iter().map(|advice| {
@@ -54,7 +54,7 @@ pub fn plan(state: &State, lookups: &Lookups, node: &Node, now: Timestamp) -> Re
     );
     let mut obstacles: Vec<_> = volumes.iter().filter_map(|held| obstacle(held, is_lost)).collect();
     obstacles.extend(volumes.iter().filter_map(|held| damage(state, held)));
-    obstacles.extend(folders.iter().map(|(service, path)| {
+    obstacles.extend(directories.iter().map(|(service, path)| {
         format!(
             "service `{service}` would start without its files: copy `{path}` to the new machine"
         )
@@ -66,7 +66,7 @@ pub fn plan(state: &State, lookups: &Lookups, node: &Node, now: Timestamp) -> Re
     }
     let refusal = (!obstacles.is_empty()).then(|| {
         format!(
-            "not all of its data would come along:\n{}\n--force replaces the machine all the same",
+            "not all of its data would be transferred:\n{}\n--force replaces the machine anyway",
             obstacles.join("\n")
         )
     });
@@ -108,8 +108,8 @@ fn without_holder(state: &State, volume: &Volume) -> Rescue {
     }
 }
 
-/// The youngest failover that takes the volume with all others of its tasks, as of one instant. Any
-/// sound copy beats a damaged one.
+/// The most recent failover that takes the volume with all others of its tasks, from the same
+/// instant. Any intact copy beats a damaged one.
 fn best_failover<'a>(state: &'a State, volume: &'a Volume) -> Option<Failover<'a>> {
     let members = mates(state, volume).into_iter().chain([volume]);
     let places = members.flat_map(|member| member.whole_copies().map(|(node_id, _)| node_id));
@@ -143,8 +143,8 @@ fn obstacle(volume: &HeldVolume, is_lost: bool) -> Option<String> {
     }
     match volume.rescue {
         Rescue::PerNode => Some(format!(
-            "volume `{name}` would start empty, because {} is a global service: to take the data along, \
-             remove the service now, and deploy it again afterwards",
+            "volume `{name}` would start empty, because {} is a global service: to transfer the \
+             data, remove the service now, and deploy it again afterwards",
             volume.used_by.join(", ")
         )),
         Rescue::Stranded if is_lost => Some(format!(
@@ -174,11 +174,12 @@ fn notes(state: &State, id: NodeId, held: &[HeldVolume]) -> Vec<String> {
     let mut notes = Vec::new();
     for volume in held.iter().filter_map(|held| state.volume(held.id)) {
         if let Some(policy) = &volume.policy.backup
-            && let Ok(RepositoryLocation::Folder(path)) =
+            && let Ok(RepositoryLocation::Directory(path)) =
                 RepositoryLocation::parse(&policy.repository.location)
         {
             notes.push(format!(
-                "the backups of {} are in the folder {path}, which the new machine must have too",
+                "the backups of {} are in the directory {path}, which the new machine must have \
+                 too",
                 volume.name
             ));
         }
@@ -199,7 +200,7 @@ fn notes(state: &State, id: NodeId, held: &[HeldVolume]) -> Vec<String> {
 
 /// The paths of the node that tasks write to, or have written to, each with the name of its
 /// service.
-fn folders(state: &State, id: NodeId) -> BTreeSet<(String, String)> {
+fn directories(state: &State, id: NodeId) -> BTreeSet<(String, String)> {
     let services: BTreeSet<_> = state.tasks_by_node(id).map(|task| task.service_id).collect();
     let services = services.into_iter().filter_map(|service_id| state.service(service_id));
     let mut found = BTreeSet::new();

@@ -2,8 +2,8 @@
 
 use crate::Failure;
 use crate::deployment::reversal;
+use shoal_model::monitoring::sentence::{Sentence, ToSentence as _};
 use shoal_model::sentence;
-use shoal_model::sentence::{Sentence, ToSentence as _};
 use shoal_model::{Secret, Service, ServiceSpec};
 use shoal_store::State;
 

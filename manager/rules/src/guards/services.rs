@@ -1,14 +1,16 @@
 //! The warnings about what is new in the spec of a service.
 
 use super::spelling;
-use crate::{defaults, platforms};
-use shoal_model::error::escaped;
-use shoal_model::host_path::BindData;
-use shoal_model::lifecycle::Lifecycle;
-use shoal_model::placement::AFFINITIES_MAX;
-use shoal_model::route_defaults::Defaults;
+use crate::cluster::platforms;
+use crate::task::defaults;
+use shoal_model::primitives::error::escaped;
+use shoal_model::primitives::fencing;
+use shoal_model::spec::lifecycle::Lifecycle;
+use shoal_model::spec::placement::AFFINITIES_MAX;
+use shoal_model::spec::route_defaults::Defaults;
 use shoal_model::spec::{Mount, MountKind, OnPartition, UpdateConfig, UpdateOrder};
-use shoal_model::{RecordedStack, Service, ServiceMode, ServiceSpec, fence};
+use shoal_model::storage::host_path::BindData;
+use shoal_model::{RecordedStack, Service, ServiceMode, ServiceSpec};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
@@ -66,8 +68,8 @@ fn lost_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) ->
         None => loses_order,
     };
     let gap = "its updates stop the old task first";
-    let stays = "a version that fails stays: if the old version can read what a new one writes, \
-                 use `--update-failure-action rollback`, or `deploy: {update_config: \
+    let stays = "a failed update is not rolled back: if the old version can read what a new one \
+                 writes, use `--update-failure-action rollback`, or `deploy: {update_config: \
                  {failure_action: rollback}}` in a stack file";
     let has_gap = loses_order && spec.update.stated_order().is_none();
     let pauses = loses_rollback && spec.update.stated_failure_action().is_none();
@@ -84,15 +86,15 @@ fn lost_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) ->
 }
 
 /// Warns of each named volume that another mount replaces. A typo in a volume's name gives a
-/// database an empty folder, in which it starts without complaint.
+/// database an empty directory, in which it starts without complaint.
 fn other_volume_warnings(before: &ServiceSpec, spec: &ServiceSpec) -> Vec<String> {
     let warning = |old: &Mount| {
         let MountKind::Volume { name, .. } = &old.kind else { return None };
         let is_replaced = spec.task.container.mounts.iter().any(|new| new.target == old.target);
         (is_replaced && !name.is_empty() && spec.task.mount_of(name).is_none()).then(|| {
             format!(
-                "`{}` no longer has volume `{name}` at {}, and starts without that data. The volume stays: if this is \
-                 not meant, mount it there again",
+                "`{}` no longer has volume `{name}` at {}, and starts without that data. The \
+                 volume stays: if this is not intended, mount it there again",
                 spec.name,
                 escaped(&old.target)
             )
@@ -122,20 +124,21 @@ fn lost_routes_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> O
     let route = state.routes_of(stored.id).next()?;
     (spec.routes.is_empty() && !spec.has_traefik_labels()).then(|| {
         format!(
-            "`{}` loses the route `{}`, and has none left. If that is not meant: Docker's client \
-             ignores `x-routes`, and needs the label `shoal.routes`",
+            "`{}` loses the route `{}`, and has none left. If that is not intended: Docker's \
+             client ignores `x-routes`, and needs the label `shoal.routes`",
             spec.name, route.spec.key
         )
     })
 }
 
-/// Warns if the service loses `Lifecycle::Compose`, which every service of Compose's dialect has.
-/// `docker stack deploy` knows only Swarm's dialect.
+/// Warns if the service loses `Lifecycle::Compose`, which every service with Compose's defaults
+/// has. `docker stack deploy` knows only Swarm's defaults.
 fn lost_dialect_warning(before: &ServiceSpec, spec: &ServiceSpec) -> Option<String> {
     (before.task.lifecycle == Lifecycle::Compose && spec.task.lifecycle != Lifecycle::Compose).then(|| {
         format!(
-            "`{}` no longer behaves as under Compose: its host name changes with each task, and new \
-             replicas may get empty volumes. If that is not meant, deploy it with `shoal deploy`",
+            "`{}` no longer behaves as under Compose: its host name changes with each task, and \
+             new replicas may get empty volumes. If that is not intended, deploy it with `shoal \
+             deploy`",
             spec.name
         )
     })
@@ -151,8 +154,8 @@ fn lost_variables_warning(before: &ServiceSpec, spec: &ServiceSpec) -> Option<St
     let lost = Vec::from_iter(&variables(before) - &variables(spec));
     (!lost.is_empty()).then(|| {
         format!(
-            "`{}` no longer gets {} from a secret. If that is not meant: Docker's client ignores \
-             `x-secret-env`, and needs the label `shoal.secret-env`",
+            "`{}` no longer gets {} from a secret. If that is not intended: Docker's client \
+             ignores `x-secret-env`, and needs the label `shoal.secret-env`",
             spec.name,
             lost.join(", ")
         )
@@ -198,7 +201,7 @@ fn fencing_warnings(
     let name = &spec.name;
     let mut warnings = Vec::new();
     if is_fenced(spec) && !before.is_some_and(is_fenced) {
-        let after = fence::signal_after(state.heartbeats().fence_timeout);
+        let after = fencing::signal_after(state.heartbeats().fence_timeout);
         let is_bound = spec.mode == ServiceMode::Global || has_only_local_volumes(state, spec);
         let needless =
             if is_bound { "; they can't move to another node, so `keep` is safe" } else { "" };
@@ -216,8 +219,8 @@ fn fencing_warnings(
     for volume in spec.volumes.keys().filter(|volume| fails_over(spec, volume)) {
         if !before.is_some_and(|before| fails_over(before, volume)) {
             warnings.push(format!(
-                "volume `{volume}` fails over by itself: `{name}` is stopped when its node loses \
-                 contact with the managers, also if they only lose their quorum"
+                "volume `{volume}` fails over automatically: `{name}` is stopped when its node \
+                 loses contact with the managers, also if they only lose their quorum"
             ));
         }
     }

@@ -1,5 +1,5 @@
 //! Labels of a service that are nearly one of Shoal's settings. Any label is valid, so they would
-//! be kept without a word.
+//! be accepted silently.
 
 const PREFIX: &str = "shoal.";
 

@@ -1,7 +1,7 @@
 //! The warnings about the services of a stack.
 
 use super::services;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::spec::MountKind;
 use shoal_model::stack::Item;
 use shoal_model::{Labels, ServiceSpec};

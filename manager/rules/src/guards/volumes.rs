@@ -13,7 +13,8 @@ pub(super) fn warnings(state: &State, id: VolumeId, policy: &VolumePolicy) -> Ve
         warnings.push(format!(
             "from now on the tasks of `{}` are stopped when their node loses contact with the \
              managers. That includes the managers losing their quorum, even if the node is \
-             healthy. A failover loses the writes since the last copy, and nobody is asked.",
+             healthy. A failover loses the writes since the last copy, and happens without \
+             confirmation.",
             volume.name
         ));
     }
@@ -21,9 +22,10 @@ pub(super) fn warnings(state: &State, id: VolumeId, policy: &VolumePolicy) -> Ve
         let group = volume.status.together.iter().filter_map(|other| state.volume(*other));
         warnings.extend(group.filter(|other| other.policy.backup.is_none()).map(|other| {
             format!(
-                "a task also writes volume `{0}`, which has no backups: back it up too, or say that \
-                 the two don't belong together with `shoal volume update --apart {1}`",
- other.name, crate::arguments::volume(state, other)
+                "a task also writes volume `{0}`, which has no backups: back it up too, or \
+                 declare the two independent with `shoal volume update --apart {1}`",
+                other.name,
+                crate::arguments::volume(state, other)
             )
         }));
     }

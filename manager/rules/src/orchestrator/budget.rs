@@ -1,4 +1,4 @@
-//! Applies the disruption budget of a [replica group](crate::replica_group) to the planner's
+//! Applies the disruption budget of a [replica group](crate::data::replica_group) to the planner's
 //! decisions. Every planned stop of a task asks [`holds`] first.
 
 use super::inputs::{Inputs, is_live, is_serving};
@@ -6,10 +6,10 @@ use super::progress::{IN_FLIGHT, Progress, Stage, Step};
 use super::slot::CRASH_RECENT;
 use super::version::is_current;
 use crate::Pass;
-use crate::replica_group::{Absence, Unavailable};
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::history::Rollout;
+use crate::data::replica_group::{Absence, Unavailable};
+use shoal_model::service::history::Rollout;
 use shoal_model::service::{UpdateState, UpdateStatus};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::DataSource;
 use shoal_model::{Service, Task, TaskId, TaskState, Timestamp};
 use std::time::Duration;

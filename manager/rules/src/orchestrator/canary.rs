@@ -9,14 +9,15 @@ use super::updater::{fail_by_requests, with_status};
 use super::{global, replicated};
 use crate::Pass;
 use crate::access::Later;
-use crate::judge::ReleaseVerdict;
-use shoal_model::command::{Object, StoreAction};
+use crate::release_analysis::AnalysisResult;
 use shoal_model::service::{Canary, UpdateStatus};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Service, ServiceMode};
 
-/// Keeps the stable version at its full size, and the canary at its share, until a verdict ends it.
+/// Keeps the stable version at its full size, and the canary at its share, until release analysis
+/// ends it.
 pub(super) fn plan(inputs: &Inputs<'_>, canary: Canary) -> Pass {
-    if let Some(actions) = follow_verdict(inputs) {
+    if let Some(actions) = follow_outcome(inputs) {
         return Pass { actions, wake_after: None };
     }
     let service = inputs.service;
@@ -50,23 +51,23 @@ pub(super) fn plan(inputs: &Inputs<'_>, canary: Canary) -> Pass {
 }
 
 /// Aborts or promotes the canary, if its requests say so.
-fn follow_verdict(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
+fn follow_outcome(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
     let service = inputs.service;
     // A canary that has a score could not be aborted, and waits for the user.
     let status = service.update_status.as_ref().filter(|status| status.score.is_none())?;
-    match inputs.verdict {
-        ReleaseVerdict::Failed(score) => {
+    match inputs.outcome {
+        AnalysisResult::Failed(score) => {
             let mut actions = fail_by_requests(inputs, status, score);
             let ends_canary = |action: &StoreAction| matches!(action, StoreAction::Update(Object::Service(new)) if new.canary().is_none());
-            // The tasks end in the same entry, or they would get the traffic of the virtual address
-            // for a moment.
+            // The tasks end in the same entry, or they would get the traffic of the virtual IP for
+            // a moment.
             if actions.iter().any(ends_canary) {
                 let own = inputs.tasks().filter(|task| is_wanted(task) && service.is_canary(task));
                 actions.extend(own.map(|task| stop(inputs, task)));
             }
             Some(actions)
         }
-        ReleaseVerdict::Proven(score) => {
+        AnalysisResult::Proven(score) => {
             if let Err(refusal) = Later::new(inputs.state).promotion(service) {
                 let message = format!(
                     "the canary is not promoted: {}; use `shoal svc rollout promote {name}` or `shoal svc rollout abort {name}`",
@@ -85,9 +86,9 @@ fn follow_verdict(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
             };
             Some(vec![with_status(service, promoted)])
         }
-        ReleaseVerdict::NoObjection
-        | ReleaseVerdict::Pending
-        | ReleaseVerdict::Probing
-        | ReleaseVerdict::Unconfirmed(_) => None,
+        AnalysisResult::NoObjection
+        | AnalysisResult::Pending
+        | AnalysisResult::Probing
+        | AnalysisResult::Unconfirmed(_) => None,
     }
 }

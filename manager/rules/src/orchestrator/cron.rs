@@ -6,9 +6,10 @@
 use super::desired::stop;
 use super::inputs::{Inputs, NodePresence, is_live, is_wanted};
 use super::new_task::TaskFactory;
-use crate::{CLOCK_SETBACK_MAX, Pass, rollback};
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::schedule::{Overlap, RunState, Schedule};
+use crate::orchestrator::rollback;
+use crate::{CLOCK_SETBACK_MAX, Pass};
+use shoal_model::primitives::schedule::{Overlap, RunState, Schedule};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{NodeState, Service, ServiceMode, Task, TaskState};
 use shoal_store::holds_node;
 

@@ -2,8 +2,10 @@
 
 use super::inputs::{Inputs, NodePresence, is_wanted};
 use crate::Pass;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::{Task, TaskState, fence, level};
+use shoal_model::cluster::level;
+use shoal_model::primitives::fencing;
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::{Task, TaskState};
 use shoal_store::holds_node;
 use std::time::Duration;
 
@@ -68,6 +70,6 @@ fn draining_left(inputs: &Inputs<'_>, task: &Task) -> Duration {
         return Duration::ZERO;
     }
     // The margin covers the leases that the previous leader has renewed.
-    let leases = inputs.state.heartbeats().lease + fence::MARGIN;
+    let leases = inputs.state.heartbeats().lease + fencing::MARGIN;
     leases.saturating_sub(inputs.now.in_this_term().age(task.meta.updated_at))
 }

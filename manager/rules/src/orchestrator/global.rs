@@ -18,7 +18,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, nodes_max: u64) -> Pass {
     let placement = &inputs.service.spec.task.placement;
     let slots = slots(inputs.service, inputs.tasks());
     let mut vacant = Vec::new();
-    let mut room = usize::try_from(nodes_max).unwrap_or(usize::MAX);
+    let mut capacity = usize::try_from(nodes_max).unwrap_or(usize::MAX);
     let node_of = |key| match key {
         ReplicaKey::Node(id) => inputs.state.node(id),
         ReplicaKey::Slot(_) => None,
@@ -29,7 +29,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, nodes_max: u64) -> Pass {
             placement_admits(node, placement)
                 && slot.live().all(|task| placement_admits(node, &task.spec.placement))
         };
-        if room == 0 || !node.is_some_and(|node| admits(node)) {
+        if capacity == 0 || !node.is_some_and(|node| admits(node)) {
             for task in slot.wanted() {
                 if !stays(inputs, task, &mut pass) {
                     pass.actions.push(stop(inputs, task));
@@ -42,7 +42,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, nodes_max: u64) -> Pass {
             Occupancy::Gone => vacant.push((key, Vacancy::default())),
             // A canary on a node that is down gets no requests, so another node may have one.
             Occupancy::Taken if node.is_some_and(|node| node.is_down()) => {}
-            Occupancy::Taken | Occupancy::Leaving | Occupancy::Closing => room -= 1,
+            Occupancy::Taken | Occupancy::Leaving | Occupancy::Closing => capacity -= 1,
         }
     }
     let new = inputs.state.nodes().map(|node| ReplicaKey::Node(node.id));
@@ -50,7 +50,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, nodes_max: u64) -> Pass {
     let takes = |node: &Node| node.takes_tasks() && placement_admits(node, placement);
     let open = vacant.into_iter().chain(new);
     let factory = TaskFactory::new(inputs);
-    for (key, vacancy) in open.filter(|it| node_of(it.0).is_some_and(|it| takes(it))).take(room) {
+    for (key, vacancy) in open.filter(|it| node_of(it.0).is_some_and(|it| takes(it))).take(capacity)
+    {
         pass.actions.extend(factory.fill(key, vacancy));
     }
     pass

@@ -1,16 +1,18 @@
 //! The inputs of a decision about one service.
 
 use super::version::generation;
-use crate::judge::ReleaseVerdict;
-use crate::proof::Proofs;
-use crate::replica_group::Members;
+use crate::data::replica_group::Members;
+use crate::release_analysis::AnalysisResult;
+use crate::task::proof::Proofs;
 use crate::task::{
     fence_after_down, is_on_down_node, is_released, limit_after_down, longest_fence_timeout,
 };
 pub(super) use crate::task::{is_live, is_serving, is_wanted};
 use crate::{IdSource, Moment};
+use shoal_model::cluster::level;
+use shoal_model::primitives::fencing;
 use shoal_model::spec::OnPartition;
-use shoal_model::{NodeId, NodeState, Service, Task, TaskId, fence, level};
+use shoal_model::{NodeId, NodeState, Service, Task, TaskId};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -29,8 +31,9 @@ pub struct LeaderMemory<'a> {
     /// For how long each node that is down has been known to be.
     pub down_for: &'a BTreeMap<NodeId, Duration>,
     /// What the requests say about the service's update or canary.
-    pub verdict: ReleaseVerdict,
-    /// The tasks that must follow their group, or written project files, to another node.
+    pub outcome: AnalysisResult,
+    /// The tasks that must follow their group, or an uploaded bind mount that was written to, to
+    /// another node.
     pub stragglers: &'a BTreeSet<TaskId>,
     /// The tasks of other services that the same pass stops.
     pub stopping: &'a BTreeSet<TaskId>,
@@ -41,7 +44,7 @@ impl LeaderMemory<'_> {
     pub const NONE: LeaderMemory<'static> = LeaderMemory {
         steady_for: None,
         down_for: &BTreeMap::new(),
-        verdict: ReleaseVerdict::NoObjection,
+        outcome: AnalysisResult::NoObjection,
         stragglers: &BTreeSet::new(),
         stopping: &BTreeSet::new(),
     };
@@ -53,7 +56,7 @@ pub(crate) struct Inputs<'a> {
     pub(crate) service: &'a Service,
     pub(crate) now: Moment,
     pub(crate) steady_for: Option<Duration>,
-    pub(crate) verdict: ReleaseVerdict,
+    pub(crate) outcome: AnalysisResult,
     pub(crate) stragglers: &'a BTreeSet<TaskId>,
     pub(crate) stopping: &'a BTreeSet<TaskId>,
     /// The members of the service's replica group, if it is in one.
@@ -69,7 +72,7 @@ impl<'a> Inputs<'a> {
         state: &'a State,
         service: &'a Service,
         now: Moment,
-        LeaderMemory { steady_for, down_for, verdict, stragglers, stopping }: LeaderMemory<'a>,
+        LeaderMemory { steady_for, down_for, outcome, stragglers, stopping }: LeaderMemory<'a>,
         ids: &'a dyn IdSource,
     ) -> Self {
         let (down_nodes, versions) = (DownNodes::new(state, service, now, down_for), 0..=u64::MAX);
@@ -79,7 +82,7 @@ impl<'a> Inputs<'a> {
             service,
             now,
             steady_for,
-            verdict,
+            outcome,
             stragglers,
             stopping,
             members,
@@ -127,7 +130,7 @@ impl ReplicaKey {
     }
 }
 
-/// Information about the silent nodes.
+/// Information about the unreachable nodes.
 #[derive(Clone)]
 pub struct DownNodes<'a> {
     state: &'a State,
@@ -154,7 +157,8 @@ pub enum NodePresence {
 }
 
 impl<'a> DownNodes<'a> {
-    /// Judges nodes by the limits of this service. `down_for` says how long each has been down.
+    /// Evaluates nodes against the limits of this service. `down_for` says how long each has been
+    /// down.
     pub fn new(
         state: &'a State,
         service: &Service,
@@ -167,7 +171,7 @@ impl<'a> DownNodes<'a> {
             down_for,
             grace: limit_after_down(state, now, own_limit),
             fence: fence_after_down(state, now),
-            goodbye_fence: longest_fence_timeout(state, now) + fence::MARGIN,
+            goodbye_fence: longest_fence_timeout(state, now) + fencing::MARGIN,
         }
     }
 
@@ -179,7 +183,7 @@ impl<'a> DownNodes<'a> {
         let Some(node) = self.state.node(node_id) else {
             return NodePresence::Lost;
         };
-        // A service with a longer down limit of its own wants to wait for the machine.
+        // A service with a longer node timeout of its own wants to wait for the machine.
         if is_released(node, task) && self.grace.is_zero() {
             return NodePresence::Lost;
         }

@@ -1,12 +1,12 @@
-//! Jobs: each place runs until one task has completed. A run is a `spec_version`, and the next run
-//! ends it at once.
+//! Jobs: each slot runs until one task has completed. A run is a `spec_version`, and the next run
+//! stops it at once.
 //!
 //! The completed task stays wanted and keeps its place taken, so neither a new leader nor a short
 //! history repeats it.
 
 use super::desired::remove;
 use super::inputs::Inputs;
-use shoal_model::command::StoreAction;
+use shoal_model::store::command::StoreAction;
 
 /// Removes the tasks of earlier runs. Their places stay blocked until they have stopped.
 pub(super) fn end_earlier_runs(inputs: &Inputs<'_>) -> Vec<StoreAction> {

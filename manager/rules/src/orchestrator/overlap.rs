@@ -1,8 +1,8 @@
-//! Whether a successor that should start first has room beside the old task.
+//! Whether a successor that should start first has enough free memory next to the old task.
 
 use super::inputs::{Inputs, is_wanted};
-use crate::room::{self, Compromise};
-use shoal_model::command::StoreAction;
+use crate::task::capacity::{self, Compromise};
+use shoal_model::store::command::StoreAction;
 use shoal_model::{Task, TaskState};
 use shoal_store::holds_node;
 use std::time::Duration;
@@ -17,20 +17,20 @@ pub(super) const LOOK_PERIOD: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Overlap {
     Fits,
-    /// Room is coming, and the old task serves meanwhile.
+    /// Memory is about to be freed, and the old task serves meanwhile.
     Later,
     Lacks(Compromise),
 }
 
-/// Decides about the prepared task `new`. The successors on a node get their room in a fixed order,
-/// so two decisions of one pass never count on the same memory.
+/// Decides about the prepared task `new`. The successors on a node get their memory in a fixed
+/// order, so two decisions of one pass never count on the same memory.
 pub(super) fn of(inputs: &Inputs<'_>, new: &Task) -> Overlap {
     let Inputs { state, service, now, .. } = *inputs;
     let Some(node_id) = new.node_id else { return Overlap::Fits };
     let turn = |task: &Task| (task.meta.created_at, task.id);
     let is_ahead = |task: &Task| task.desired != TaskState::Ready || turn(task) < turn(new);
-    let spare = room::spare_among(state, node_id, is_ahead);
-    let lack = spare.map_or(0, |spare| room::need(state, service.id).saturating_sub(spare));
+    let spare = capacity::spare_among(state, node_id, is_ahead);
+    let lack = spare.map_or(0, |spare| capacity::need(state, service.id).saturating_sub(spare));
     if lack <= 0 {
         return Overlap::Fits;
     }
@@ -42,15 +42,15 @@ pub(super) fn of(inputs: &Inputs<'_>, new: &Task) -> Overlap {
     };
     let leaving = state.tasks_by_node(node_id).filter(|task| is_leaving(task));
     let coming =
-        leaving.map(|task| room::need(state, task.service_id)).fold(0, i64::saturating_add);
+        leaving.map(|task| capacity::need(state, task.service_id)).fold(0, i64::saturating_add);
     // The wait must not make the update miss its deadline.
     let deadline_ms = service.spec.update_deadline_ms.filter(|ms| *ms > 0);
     let wait = deadline_ms.map_or(WAIT_MAX, |ms| WAIT_MAX.min(Duration::from_millis(ms / 2)));
     if coming >= lack && now.age(new.meta.updated_at) < wait {
         Overlap::Later
-    } else if room::node_of_replaced(state, new) != Some(node_id) {
+    } else if capacity::node_of_replaced(state, new) != Some(node_id) {
         Overlap::Lacks(Compromise::Starts)
-    } else if room::may_stop_first(service) {
+    } else if capacity::may_stop_first(service) {
         Overlap::Lacks(Compromise::StopsFirst)
     } else {
         Overlap::Lacks(Compromise::StartsFirst)
@@ -61,8 +61,8 @@ pub(super) fn of(inputs: &Inputs<'_>, new: &Task) -> Overlap {
 pub(super) fn note(inputs: &Inputs<'_>, new: &Task, overlap: Overlap) -> Option<StoreAction> {
     let Inputs { state, service, now, .. } = *inputs;
     let Overlap::Lacks(compromise) = overlap else { return None };
-    if room::note_since(service, service.update_status.as_ref()?.started_at).is_some() {
+    if capacity::note_since(service, service.update_status.as_ref()?.started_at).is_some() {
         return None;
     }
-    Some(room::note(state, service, new.node_id?, compromise, now.wall))
+    Some(capacity::note(state, service, new.node_id?, compromise, now.wall))
 }

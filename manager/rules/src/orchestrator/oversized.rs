@@ -7,9 +7,10 @@
 use super::inputs::{Inputs, ReplicaKey};
 use super::new_task::TaskFactory;
 use super::updater::with_status;
-use crate::{Pass, expansion};
-use shoal_model::command::{Object, StoreAction};
+use crate::Pass;
+use crate::task::expansion;
 use shoal_model::service::{UpdateState, UpdateStatus};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Service, ServiceMode, TaskState, TaskStatus};
 
 /// Sets or clears the mark. `None`: the service is fine, and is planned as usual.

@@ -15,10 +15,10 @@ use super::restart::{self, RestartDecision};
 use super::slot::{Slot, Vacancy, standing};
 use super::version::{is_updating, keeps_versions};
 use crate::Pass;
-use crate::proof::is_watched;
+use crate::task::proof::is_watched;
 use crate::task::{is_behind_broken_path, is_lost, orphan};
-use shoal_model::proof::Proof;
 use shoal_model::spec::OnPartition;
+use shoal_model::task::proof::Proof;
 use shoal_model::{Availability, NodeState, Task, TaskState, Timestamp};
 use shoal_store::{check_fit, holds_node};
 use std::time::Duration;
@@ -116,7 +116,7 @@ impl<'a> Planner<'a, '_> {
             let is_standby = |other: &Live<'_>| {
                 other.task.desired == TaskState::Ready && inputs.generation(task) == u64::MAX
             };
-            match restart::judge(inputs, &self.slot.tasks, task) {
+            match restart::evaluate(inputs, &self.slot.tasks, task) {
                 RestartDecision::Stay if self.live.iter().all(is_standby) => {
                     self.live.clone().into_iter().for_each(|standby| self.stop(standby.task));
                     self.is_finished = true;
@@ -230,7 +230,8 @@ impl<'a> Planner<'a, '_> {
         }
     }
 
-    /// The successor on trial that takes the only room in which the slot's own version could run.
+    /// The successor on trial that takes the only capacity in which the slot's own version could
+    /// run.
     fn trial_in_the_way(&self, old: &Task) -> Option<&'a Task> {
         let state = self.inputs.state;
         let is_refused = !old.status.refusals.is_empty() && self.slot.is_restored(old);

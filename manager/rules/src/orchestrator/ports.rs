@@ -3,9 +3,9 @@
 
 use super::inputs::is_live;
 use crate::Moment;
-use crate::defaults::{moved_port, route_ports};
-use crate::slow_start::{self, start_period};
-use shoal_model::command::{Object, StoreAction};
+use crate::task::defaults::{moved_port, route_ports};
+use crate::task::slow_start::{self, start_period};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Service, ServiceSpec, Task, TaskState, TaskStatus};
 use shoal_store::State;
 use std::time::Duration;

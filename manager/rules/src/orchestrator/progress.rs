@@ -1,4 +1,4 @@
-//! How far each place of a service is in an update. The updater acts on this, and `svc explain`
+//! The progress of each slot of a service in an update. The updater acts on this, and `svc explain`
 //! reports it.
 
 use super::inputs::{ReplicaKey, is_live, is_serving, is_wanted};
@@ -6,13 +6,13 @@ use super::restart::ended_badly;
 use super::slot::{Slot, slots};
 use super::version::{is_current, keeps_versions};
 use crate::Moment;
-use crate::home;
-use crate::proof::Proofs;
+use crate::data::colocation::tie_of;
+use crate::data::preferred_node;
+use crate::data::task_data::is_abandoned;
 use crate::task::placement_admits;
-use crate::task_data::is_abandoned;
-use crate::together::tie_of;
-use shoal_model::proof::Proof;
+use crate::task::proof::Proofs;
 use shoal_model::spec::FailureAction;
+use shoal_model::task::proof::Proof;
 use shoal_model::task::{ExitRecord, RefusalKind};
 use shoal_model::volume::SlotKey;
 use shoal_model::{Availability, Service, ServiceMode, Task, TaskState, Timestamp};
@@ -89,7 +89,7 @@ impl<'a> Progress<'a> {
             .filter(|(_, place)| place.tasks.iter().any(|task| task.desired != TaskState::Remove))
             .map(|(place, tasks)| progress.step(place, tasks))
             .collect();
-        // Room that went to a waiting replica of the same service is not lost.
+        // Capacity that went to a waiting replica of the same service is not lost.
         let gained = steps.iter().filter(|step| progress.has_gained_node(step)).count();
         let displaced = steps.iter_mut().filter(|step| step.stage == Stage::Displaced);
         displaced.take(gained).for_each(|step| step.stage = Stage::Absent);
@@ -260,7 +260,7 @@ impl<'a> Progress<'a> {
         step.old.iter().any(|old| !self.awaits_lost_node(old) && old.status.refusals.is_empty())
     }
 
-    /// Tasks of the place that take up room on a reachable node.
+    /// Tasks of the slot that use capacity on a reachable node.
     pub(super) fn placed(&self, step: &Step<'a>) -> impl Iterator<Item = &'a Task> {
         let placed = step.tasks.all().filter(|task| holds_node(task));
         placed.filter(|task| !self.awaits_lost_node(task) && !is_abandoned(self.state, task))
@@ -322,7 +322,8 @@ impl<'a> Progress<'a> {
             && step.old.iter().all(|old| holds_node(old) && self.awaits_lost_node(old))
     }
 
-    /// Refusals can be stale and do not say whose room is missing, so this checks the store itself.
+    /// Refusals can be stale and do not say whose capacity is missing, so this checks the store
+    /// itself.
     fn stage_without_node(&self, new: &Task, old: &Task) -> Stage {
         let in_mesh = |id| self.state.node(id).is_some_and(|node| node.mesh.is_some());
         let tie = tie_of(self.state, new);
@@ -331,19 +332,19 @@ impl<'a> Progress<'a> {
                 && (!new.needs_network() || in_mesh(id))
                 && tie.as_ref().is_none_or(|tie| tie.nodes.contains(&id))
         };
-        let frees_room =
+        let frees_capacity =
             if new.status.refusals.iter().any(|refusal| refusal.filter == RefusalKind::Address) {
                 let frees = |id| old.endpoints.iter().any(|endpoint| endpoint.network_id == id);
                 let networks = self.state.networks_of(new);
                 networks.is_some_and(|all| all.iter().all(|network| frees(network.network_id)))
-            } else if home::cramped(self.state, new).is_some() {
+            } else if preferred_node::cramped(self.state, new).is_some() {
                 true
             } else if self.state.nodes().any(|node| fits(node.id, None)) {
                 return Stage::Preparing;
             } else {
                 old.node_id.is_some_and(|node_id| fits(node_id, Some(old)))
             };
-        if frees_room { Stage::Cramped } else { Stage::Blocked }
+        if frees_capacity { Stage::Cramped } else { Stage::Blocked }
     }
 
     /// Whether the task has exited so often that an update which tolerates failures moves on. Exits

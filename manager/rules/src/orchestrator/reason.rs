@@ -4,9 +4,9 @@
 use super::inputs::{Inputs, NodePresence, is_live};
 use super::restart::rescheduled_after;
 use crate::Moment;
+use crate::data::task_data::is_abandoned;
 use crate::task::placement_admits;
-use crate::task_data::is_abandoned;
-use shoal_model::node::DRAIN_TIMEOUT_DEFAULT;
+use shoal_model::cluster::node::DRAIN_TIMEOUT_DEFAULT;
 use shoal_model::spec::OnPartition;
 use shoal_model::task::ExitRecord;
 use shoal_model::{Availability, ServiceMode, Task, TaskState};

@@ -1,4 +1,4 @@
-//! Replicated services: as many taken slots as replicas.
+//! Replicated services: keeps one occupied slot for each replica.
 
 use super::desired::remove;
 use super::inputs::{Inputs, ReplicaKey};
@@ -9,8 +9,8 @@ use super::turns;
 use super::version::keeps_versions;
 use crate::Pass;
 use crate::task::in_rotation;
-use shoal_model::proof::Proof;
-use shoal_model::replica_group::{DETECTED_MEMBERS_MIN, Membership};
+use shoal_model::spec::replica_group::{DETECTED_MEMBERS_MIN, Membership};
+use shoal_model::task::proof::Proof;
 use shoal_model::{NodeId, Task};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -46,11 +46,11 @@ pub(super) fn plan(inputs: &Inputs<'_>, replicas: u64) -> Pass {
     } else if count > replicas {
         shrink(inputs, &taken, count - replicas, &mut pass);
     } else {
-        let room = inputs.service.spec.job.map_or(u64::MAX, |job| {
+        let capacity = inputs.service.spec.job.map_or(u64::MAX, |job| {
             let active = taken.values().filter(|place| place.best().is_some()).count();
             job.max_concurrent.saturating_sub((active + holes.closing.len()) as u64)
         });
-        fill(inputs, &taken, holes, room.min(replicas - count), &mut pass);
+        fill(inputs, &taken, holes, capacity.min(replicas - count), &mut pass);
     }
     if pass.actions.is_empty() {
         turns::plan(inputs, places.values(), &mut pass);

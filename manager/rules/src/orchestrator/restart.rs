@@ -6,8 +6,8 @@
 //! its node restarts in vain is tried on another one.
 
 use super::inputs::{Inputs, is_wanted};
-use crate::task_data::may_have_data;
-use crate::together::tie_of;
+use crate::data::colocation::tie_of;
+use crate::data::task_data::may_have_data;
 use shoal_model::spec::RestartCondition;
 use shoal_model::{Task, TaskState, Timestamp};
 use shoal_store::{State, check_fit};
@@ -38,7 +38,7 @@ pub(crate) enum RestartDecision {
 
 /// Decides about `task`, which ended without being asked to. `place` holds the tasks of its place,
 /// oldest first.
-pub(crate) fn judge(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> RestartDecision {
+pub(crate) fn evaluate(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> RestartDecision {
     let policy = &task.spec.restart;
     let again = match (task.status.state, policy.condition) {
         _ if task.runs_at_most_once() => false,
@@ -135,7 +135,7 @@ fn back_off(place: &[&Task], task: &Task) -> Duration {
     BACK_OFF_FIRST.saturating_mul(factor.unwrap_or(u32::MAX)).min(BACK_OFF_MAX)
 }
 
-/// The tasks of the place and version that ended by themselves.
+/// The tasks of the slot and version that exited on their own.
 fn ended_alike<'p>(place: &'p [&'p Task], task: &'p Task) -> impl Iterator<Item = &'p Task> + 'p {
     place.iter().copied().filter(|other| other.spec_version == task.spec_version).filter(|other| {
         ended_badly(other) || other.status.state == TaskState::Complete || other.id == task.id

@@ -5,11 +5,11 @@ use super::inputs::{Inputs, NodePresence, ReplicaKey, is_live, is_serving, is_wa
 use super::restart::ended_badly;
 use super::version::{generation, is_current, is_updating, is_withdrawn, keeps_versions};
 use crate::Pass;
-use crate::proof::Proofs;
+use crate::data::task_data::is_abandoned;
 use crate::task::placement_admits;
-use crate::task_data::is_abandoned;
-use shoal_model::proof::Proof;
+use crate::task::proof::Proofs;
 use shoal_model::spec::{NodeNetwork, OnPartition};
+use shoal_model::task::proof::Proof;
 use shoal_model::{Service, ServiceMode, Task, TaskState, Timestamp};
 use shoal_store::holds_node;
 use std::collections::BTreeMap;
@@ -165,7 +165,8 @@ impl<'a> Slot<'a> {
             && is_withdrawn(inputs.state, inputs.service, task, self.all().any(is_of_update))
     }
 
-    /// A new version may have changed its data, so in doubt the old one must not follow it.
+    /// A new version may have changed its data, so when that is uncertain, the old one must not
+    /// follow it.
     fn may_have_started(&self, task: &Task) -> bool {
         let status = &task.status;
         let is_unreported = holds_node(task) || status.state == TaskState::Orphaned;

@@ -1,4 +1,4 @@
-//! Chooses the slots in which a planned replacement goes on, by the update parallelism.
+//! Chooses the slots in which a planned replacement may proceed, within the update parallelism.
 //!
 //! A drain, a changed label and a move share that parallelism with a running update. The update's
 //! delay does not apply to them, and a paused update does not hold them up.

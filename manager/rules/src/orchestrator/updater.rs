@@ -1,12 +1,12 @@
-//! Rolls out a changed spec: replaces the tasks of older versions, a few places at a time.
+//! Rolls out a changed spec: replaces the tasks of older versions, a few slots at a time.
 //!
 //! A successor is first prepared beside the old task: it gets a node and its image. Stop-first then
 //! stops the old task, and start-first starts the new one. In either order the old task stops first
-//! if the successor needs its room. The place counts against the parallelism until the new task has
-//! passed its health check, or has served for the minimum healthy time.
+//! if the successor needs its capacity. The slot counts against the parallelism until the new task
+//! has passed its health check, or has served for the minimum healthy time.
 //!
-//! While a [verdict](crate::judge) on the requests is pending, both versions serve and the update
-//! takes no step.
+//! While [release analysis](crate::release_analysis) has no result, both versions serve and the
+//! update takes no step.
 
 use super::budget::{self, UpdateWait};
 use super::deadline;
@@ -16,20 +16,22 @@ use super::new_task::TaskFactory;
 use super::overlap::{self, Overlap};
 use super::progress::{IN_FLIGHT, Progress, Stage, Step};
 use super::reason::Reason;
-use super::restart::{RestartDecision, judge};
+use super::restart::{RestartDecision, evaluate};
 use super::turns::parallelism;
 use super::version::{is_current, keeps_versions};
 use crate::access::Later;
 use crate::allocator::{self, AllocationError};
-use crate::proof::is_watched;
-use crate::room::Compromise;
-use crate::volumes::protection::for_rollback;
-use crate::{Moment, Pass, implied_job, rollback, validate};
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::proof::Proof;
+use crate::data::volumes::protection::for_rollback;
+use crate::orchestrator::rollback;
+use crate::task::capacity::Compromise;
+use crate::task::proof::is_watched;
+use crate::validate::{self, implied_job};
+use crate::{Moment, Pass};
+use shoal_model::route::traffic_poll::Score;
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::FailureAction;
-use shoal_model::survey::Score;
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::task::proof::Proof;
 use shoal_model::{Service, ServiceSpec, Task, TaskState};
 use shoal_store::holds_node;
 use std::time::Duration;
@@ -124,7 +126,7 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
         pass.actions.extend(fail(inputs, status, &why));
         return;
     }
-    if let Some(score) = inputs.verdict.failure() {
+    if let Some(score) = inputs.outcome.failure() {
         pass.actions.extend(fail_by_requests(inputs, status, score));
         return;
     }
@@ -132,7 +134,7 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
         pass.actions.push(noted);
         return;
     }
-    if inputs.verdict.keeps_old_tasks() {
+    if inputs.outcome.keeps_old_tasks() {
         return;
     }
     finish_overlaps(inputs, progress, pass);
@@ -149,34 +151,34 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
         (Some(left), _) => pass.wake_after(left),
     }
     let at_once = parallelism(inputs);
-    let mut room = at_once.saturating_sub(progress.in_flight());
+    let mut capacity = at_once.saturating_sub(progress.in_flight());
     if config.delay_ns > 0 {
         // The places of a batch are not ready at the same moment. The delay holds back only the
         // next batch.
         let in_batch = progress.begun() % at_once;
-        room = room.min(at_once - in_batch);
+        capacity = capacity.min(at_once - in_batch);
         if let Some(wait) = delay_left(inputs, progress) {
             pass.wake_after(wait);
-            room = if in_batch == 0 { 0 } else { room.min(progress.late()) };
+            capacity = if in_batch == 0 { 0 } else { capacity.min(progress.late()) };
         }
     }
     let last_good = progress.last_good();
     let queued = progress.at(&QUEUED).filter(|step| Some(step.place) != last_good).count()
         + progress.at(&[Stage::Blocked]).skip(BLOCKED_SKIPPED_MAX).count();
     // Stop-first pulls the images of the next batch early. With start-first that would take this
-    // batch's spare room.
-    let batch = if inputs.service.starts_first() { room } else { at_once };
+    // batch's spare capacity.
+    let batch = if inputs.service.starts_first() { capacity } else { at_once };
     let ahead = batch.saturating_sub(queued);
-    room = switch_over(inputs, progress, room, pass);
-    prepare_successors(inputs, progress, (ahead, room), pass);
+    capacity = switch_over(inputs, progress, capacity, pass);
+    prepare_successors(inputs, progress, (ahead, capacity), pass);
 }
 
-/// Makes successors for at most `ahead` slots whose old task runs, and replaces at most `room` old
-/// tasks that don't.
+/// Makes successors for at most `ahead` slots whose old task runs, and replaces at most `capacity`
+/// old tasks that don't.
 fn prepare_successors(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
-    (mut ahead, mut room): (usize, usize),
+    (mut ahead, mut capacity): (usize, usize),
     pass: &mut Pass,
 ) {
     for step in progress.at(&[Stage::Outdated]) {
@@ -187,11 +189,11 @@ fn prepare_successors(
         if placed.any(|task| is_live(task) && task.status.state == TaskState::Running) || is_kept {
             // The queued slots wait for an empty one, so it must not wait for them.
             let is_empty = step.tasks.gap(progress.proofs).is_some();
-            if !is_getting_room(inputs, step) && (take(&mut ahead) || is_empty || is_broken) {
+            if !is_getting_capacity(inputs, step) && (take(&mut ahead) || is_empty || is_broken) {
                 pass.actions.extend(successor(inputs, step));
             }
         } else if step.old.iter().all(|old| !old.status.refusals.is_empty())
-            || take(&mut room)
+            || take(&mut capacity)
             || is_broken
         {
             // The new task comes in the same entry, or the slot would get its old version again.
@@ -226,8 +228,9 @@ fn why_it_fails(
     ))
 }
 
-/// Whether an old task has no node, and may get the room of a task that is stopping in its slot.
-fn is_getting_room(inputs: &Inputs<'_>, step: &Step<'_>) -> bool {
+/// Whether an old task has no node, and may get the capacity of a task that is stopping in its
+/// slot.
+fn is_getting_capacity(inputs: &Inputs<'_>, step: &Step<'_>) -> bool {
     let is_stopping =
         |task: &Task| holds_node(task) && !is_wanted(task) && !inputs.is_on_down_node(task);
     step.old.iter().any(|old| !holds_node(old)) && step.tasks.all().any(is_stopping)
@@ -236,24 +239,25 @@ fn is_getting_room(inputs: &Inputs<'_>, step: &Step<'_>) -> bool {
 /// Stops the old tasks whose successors have passed beside them.
 fn finish_overlaps(inputs: &Inputs<'_>, progress: &Progress<'_>, pass: &mut Pass) {
     let last_good = progress.last_good();
-    for step in progress.at(&[Stage::Overlapping]).filter(|_| !inputs.verdict.keeps_old_tasks()) {
+    for step in progress.at(&[Stage::Overlapping]).filter(|_| !inputs.outcome.keeps_old_tasks()) {
         if Some(step.place) != last_good {
             stop_old(inputs, step, pass);
         }
     }
 }
 
-/// Gives at most `room` slots with a waiting successor their turn. Returns the room that is left.
+/// Gives at most `capacity` slots with a waiting successor their turn. Returns the remaining
+/// capacity.
 fn switch_over(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
-    mut room: usize,
+    mut capacity: usize,
     pass: &mut Pass,
 ) -> usize {
     let last_good = progress.last_good();
-    // A slot that holds two tasks is about to free the room of one.
+    // A slot that holds two tasks is about to free the capacity of one.
     let is_doubled = |step| progress.starts_first(step) && progress.placed(step).count() > 1;
-    let room_comes =
+    let capacity_comes =
         progress.steps.iter().filter(|step| step.stage != Stage::Failed).any(is_doubled);
     let is_empty = |step: &Step<'_>| {
         (step.stage == Stage::Outdated || QUEUED.contains(&step.stage))
@@ -263,7 +267,7 @@ fn switch_over(
     let mut note = None;
     for step in progress.at(&[Stage::Prepared, Stage::Cramped]) {
         if step.stage == Stage::Prepared && progress.starts_first(step) {
-            let Some(new) = step.new.filter(|_| room > 0) else { continue };
+            let Some(new) = step.new.filter(|_| capacity > 0) else { continue };
             let overlap = overlap::of(inputs, new);
             match overlap {
                 Overlap::Later => pass.wake_after(overlap::LOOK_PERIOD),
@@ -278,28 +282,28 @@ fn switch_over(
                     pass.actions.push(start(new));
                 }
             }
-            room -= usize::from(overlap != Overlap::Later);
+            capacity -= usize::from(overlap != Overlap::Later);
             note = note.or_else(|| overlap::note(inputs, new, overlap));
             continue;
         }
         if budget::is_slot_broken(inputs, step) {
-            room = room.saturating_sub(1);
+            capacity = capacity.saturating_sub(1);
             stop_old(inputs, step, pass);
             continue;
         }
         // The slots that a drain or an earlier update has emptied count against the parallelism
         // too.
         let waits = Some(step.place) == last_good
-            || (step.stage == Stage::Cramped && room_comes)
-            || (room <= empty && !is_empty(step))
+            || (step.stage == Stage::Cramped && capacity_comes)
+            || (capacity <= empty && !is_empty(step))
             || is_held_up(inputs, step, pass)
             || step.old.iter().any(|old| budget::holds(inputs, old, pass));
-        if !waits && take(&mut room) {
+        if !waits && take(&mut capacity) {
             stop_old(inputs, step, pass);
         }
     }
     pass.actions.extend(note);
-    room
+    capacity
 }
 
 /// Whether the successor could not start after the end of an old task that serves, because it would
@@ -319,10 +323,11 @@ fn stop_old(inputs: &Inputs<'_>, step: &Step<'_>, pass: &mut Pass) {
 }
 
 fn successor(inputs: &Inputs<'_>, step: &Step<'_>) -> Option<StoreAction> {
-    let not_before = match step.failures.last().map(|task| judge(inputs, &step.tasks.tasks, task)) {
-        Some(RestartDecision::Replace(at)) => at,
-        Some(RestartDecision::Stay) | None => None,
-    };
+    let not_before =
+        match step.failures.last().map(|task| evaluate(inputs, &step.tasks.tasks, task)) {
+            Some(RestartDecision::Replace(at)) => at,
+            Some(RestartDecision::Stay) | None => None,
+        };
     TaskFactory::new(inputs).prepare(step.place, not_before)
 }
 
@@ -364,15 +369,15 @@ fn miss_deadline(
     let why = deadline::why_late(inputs, progress);
     let why = match (deadline::spared(inputs, progress), wait) {
         (_, Some(UpdateWait::Member(member))) => format!(
-            "its replica group lacks {}, and the update goes on once that member is available",
+            "its replica group lacks {}, and the update continues once that member is available",
             member.describe(inputs.state)
         ),
         (Some(task), _) => format!(
-            "{why}; `{}` may be recovering its data, so it is not stopped, and the update goes on once it is ready",
+            "{why}; `{}` may be recovering its data, so it is not stopped, and the update continues once it is ready",
             task.name()
         ),
         _ if progress.is_untried() => {
-            format!("{why}; no node can run the service, and the update goes on once one can")
+            format!("{why}; no node can run the service, and the update continues once one can")
         }
         _ => return fail(inputs, status, &why),
     };
@@ -484,7 +489,9 @@ fn count(tasks: usize) -> String {
 
 /// Keeps the numbers that an update goes on against, for the user's warning.
 fn with_unconfirmed_failures(inputs: &Inputs<'_>, status: &UpdateStatus) -> Option<StoreAction> {
-    let crate::judge::ReleaseVerdict::Unconfirmed(score) = inputs.verdict else { return None };
+    let crate::release_analysis::AnalysisResult::Unconfirmed(score) = inputs.outcome else {
+        return None;
+    };
     let score = Some(score);
     (status.score != score)
         .then(|| with_status(inputs.service, UpdateStatus { score, ..status.clone() }))
@@ -547,7 +554,7 @@ fn is_being_set_up(inputs: &Inputs<'_>) -> bool {
         && implied_job::is_in_first_deployment(inputs.state, service)
 }
 
-/// Why the service must not return to `previous` any more, and the way out.
+/// Why the service must not return to `previous` any more, and what to do.
 fn denial(inputs: &Inputs<'_>, previous: &ServiceSpec) -> Option<String> {
     let service = inputs.service;
     let number = service.history.last_completed().map_or(0, |version| version.number);

@@ -1,9 +1,10 @@
 //! Which version of its service a task runs.
 
-use crate::defaults::{moved_port, route_ports};
-use crate::expansion::container_of;
-use shoal_model::history::Rollout;
-use shoal_model::{Service, Task, TaskSpec, TaskState, history, template};
+use crate::task::defaults::{moved_port, route_ports};
+use crate::task::expansion::container_of;
+use shoal_model::service::history::Rollout;
+use shoal_model::service::{history, template};
+use shoal_model::{Service, Task, TaskSpec, TaskState};
 use shoal_store::State;
 
 /// The task runs the service's current spec: it was made from that version, or from an equal one

@@ -1,9 +1,9 @@
 //! Whether a request may be executed at all: by the role of its node, and by the feature level.
 
 use crate::{Failure, level_refusal};
+use shoal_model::cluster::level::FEATURE_LEVEL;
 use shoal_model::codec::{self, CodecError};
 use shoal_model::control::ControlRequest;
-use shoal_model::level::FEATURE_LEVEL;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeRole};
 use shoal_store::{State, role_now};
@@ -49,5 +49,5 @@ fn managers_level(state: &State, request: &ControlRequest) -> u32 {
         return 0;
     }
     let managers = state.nodes().filter(|node| node.manager.is_some() && !node.is_down());
-    managers.map(|node| shoal_model::level::of_node(node)).min().unwrap_or(0)
+    managers.map(|node| shoal_model::cluster::level::of_node(node)).min().unwrap_or(0)
 }

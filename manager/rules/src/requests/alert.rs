@@ -1,10 +1,10 @@
 //! Adding receivers of alerts, and silences.
 
 use crate::Failure;
-use shoal_model::alert::{Outbox, Receiver, Silence};
-use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::AddReceiver;
+use shoal_model::monitoring::alert::{Outbox, Receiver, Silence};
 use shoal_model::rpc::ErrorCode;
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{Meta, Timestamp};
 use shoal_store::State;
 

@@ -1,7 +1,7 @@
 //! Changes of the settings of the audit log.
 
 use crate::{Failure, validate};
-use shoal_model::audit::{AuditChange, AuditSettings};
+use shoal_model::cluster::audit::{AuditChange, AuditSettings};
 use shoal_model::rpc::ErrorCode;
 
 /// The most receivers that the audit log is sent to.
@@ -46,8 +46,8 @@ pub fn apply(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::audit::{AuditReceiver, Destination};
-    use shoal_model::id::ReceiverId;
+    use shoal_model::cluster::audit::{AuditReceiver, Destination};
+    use shoal_model::primitives::id::ReceiverId;
 
     fn add(id: u128, name: &str) -> AuditChange {
         let destination = Destination::Syslog { address: "tcp://logs".to_owned() };

@@ -1,7 +1,7 @@
 //! Planning builds, from what the caller may see.
 
 use crate::Failure;
-use crate::platforms::plan_build;
+use crate::cluster::platforms::plan_build;
 use shoal_model::NodeId;
 use shoal_model::access::Access;
 use shoal_model::control::BuildPlan;

@@ -2,8 +2,8 @@
 
 use crate::Failure;
 use shoal_model::Timestamp;
-use shoal_model::certificate::{CertificateSource, Challenge};
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::ingress::certificate::{CertificateSource, Challenge};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_store::State;
 
 /// Makes the certificate of `name` due for renewal.
@@ -22,7 +22,7 @@ pub fn renewal(state: &State, name: &str, now: Timestamp) -> Result<Vec<StoreAct
         )));
     }
     certificate.issued.iter_mut().for_each(|issued| issued.renew_at = now);
-    // An order that fails at the authority is given up, unless its record has to be removed from
+    // An order that fails at the CA is given up, unless its record has to be removed from
     // DNS.
     let is_failing = certificate.trouble.take().is_some_and(|old| old.retry_at.is_some());
     certificate

@@ -142,7 +142,7 @@ fn rotate_root(
     };
     let next = match &request.signing_ca {
         Some(own) if own.certificate_der == target.certificate_der => {
-            // The same root may move to an external authority, or back.
+            // The same root may move to an external CA, or back.
             if cluster.root_rotation.is_none() {
                 cluster.root_ca = own.clone();
             }

@@ -2,7 +2,7 @@
 
 use crate::{Failure, validate};
 use shoal_model::control::request::SetClusterBackup;
-use shoal_model::volume::checks::StateRehearsals;
+use shoal_model::volume::checks::StateRestoreTests;
 use shoal_model::{Cluster, OperationId, Timestamp};
 use shoal_store::State;
 
@@ -37,12 +37,12 @@ pub fn set_policy(
     let before = std::mem::replace(&mut cluster.backup_policy, policy.clone());
     let own = policy.as_ref().map(|policy| &policy.repository);
     own.map_or(Ok(()), |own| state.check_cluster_repository(own)).map_err(Failure::invalid)?;
-    // The records of backups and rehearsals are about one repository, so they are reset when its
+    // The records of backups and restore tests are about one repository, so they are reset when its
     // location changes.
     if before.map(|it| it.repository.location).as_ref() != own.map(|it| &it.location) {
         cluster.backups.abandon();
         cluster.backups.change_repository(true, now);
-        cluster.rehearsals = StateRehearsals::default();
+        cluster.restore_tests = StateRestoreTests::default();
     }
     Ok(())
 }
@@ -66,7 +66,7 @@ pub fn want_backup(cluster: &mut Cluster, id: OperationId, now: Timestamp) -> Re
     Ok(())
 }
 
-/// Asks for a check and a rehearsal, unless an earlier attempt has.
+/// Asks for a check and a restore test, unless an earlier attempt has.
 pub fn want_check(cluster: &mut Cluster, id: OperationId) -> Result<(), Failure> {
     if cluster.backups.last_success.is_none() {
         return Err(Failure::precondition(
@@ -75,7 +75,7 @@ pub fn want_check(cluster: &mut Cluster, id: OperationId) -> Result<(), Failure>
     }
     if !cluster.backups.checks.knows(id) {
         cluster.backups.checks.wanted = Some(id);
-        cluster.rehearsals.wanted = Some(id);
+        cluster.restore_tests.wanted = Some(id);
     }
     Ok(())
 }

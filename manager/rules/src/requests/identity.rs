@@ -1,11 +1,11 @@
 //! Changing grants, and removing identities and logins.
 
 use crate::Failure;
-use crate::identities::{credentials, lifecycle};
+use crate::access::identities::{credentials, lifecycle};
 use shoal_model::CredentialId;
 use shoal_model::access::{Access, GrantChange, IdentityKind};
-use shoal_model::command::StoreAction;
 use shoal_model::control::request::{RemoveCredential, RemoveIdentity};
+use shoal_model::store::command::StoreAction;
 use shoal_store::State;
 
 /// Changes the grants of `name`. A grant that is to be removed must exist.
@@ -54,7 +54,8 @@ pub fn logout(
     {
         let name = &identity.name;
         return Err(Failure::precondition(format!(
-            "token `{name}` may be in use elsewhere: an admin ends it with `shoal token rm {name}`"
+            "token `{name}` may be in use elsewhere: an admin can revoke it with `shoal token rm \
+             {name}`"
         )));
     }
     Ok(vec![credentials::removal(own)])

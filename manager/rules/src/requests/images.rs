@@ -1,7 +1,7 @@
 //! Which images of a request the registries have to confirm.
 
 use crate::Failure;
-use crate::images::{Proof, proofs};
+use crate::access::images::{Proof, proofs};
 use shoal_model::access::{Access, Role};
 use shoal_model::control::ControlRequest;
 use shoal_model::rpc::RpcError;

@@ -1,9 +1,9 @@
 //! Removing a provider of OpenID Connect.
 
 use crate::Failure;
-use crate::login_providers::settings;
+use crate::access::login_providers::settings;
 use shoal_model::control::request::RemoveProvider;
-use shoal_model::id::ProviderId;
+use shoal_model::primitives::id::ProviderId;
 use shoal_store::State;
 
 /// The provider, if it may be removed. `None` means that an earlier attempt has removed it.

@@ -1,4 +1,4 @@
-//! What the requests of users do: from a view and a request to the writes, or to a refusal.
+//! Handles users' requests: pure functions that turn a view and a request into writes or a refusal.
 //!
 //! Most modules have the name of the module in the manager's `control` that calls them. That one
 //! waits, asks other servers and proposes.

@@ -1,15 +1,15 @@
 //! Removing a network, and giving addresses to standalone containers.
 
 use crate::allocator::Addresses;
-use crate::network::idle_leases;
+use crate::service::network::idle_leases;
 use crate::{Failure, no_cluster, validate};
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::control::request::AttachContainer;
-use shoal_model::netstate::EndpointId;
+use shoal_model::messages::netstate::EndpointId;
+use shoal_model::monitoring::sentence::{Sentence, ToSentence as _};
 use shoal_model::network::{Attachment, NetworkAttachment};
 use shoal_model::rpc::ErrorCode;
 use shoal_model::sentence;
-use shoal_model::sentence::{Sentence, ToSentence as _};
+use shoal_model::store::command::{ACTIONS_PER_COMMAND_MAX, Object, ObjectKey, StoreAction};
 use shoal_model::{Cluster, ContainerId, Meta, Network, NetworkId, NodeId, NodeState, Service};
 use shoal_store::State;
 use std::collections::BTreeSet;

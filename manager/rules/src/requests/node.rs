@@ -1,13 +1,15 @@
 //! Changing and removing nodes.
 
+use crate::cluster::quorum;
 use crate::task::{fence_after_down, longest_fence_timeout, orphan, orphaned_status};
-use crate::{Failure, IdSource, quorum, validate};
-use shoal_model::command::{Object, ObjectKey, StoreAction};
+use crate::{Failure, IdSource, validate};
 use shoal_model::control::request::UpdateNode;
-use shoal_model::session::HELD_LEASE;
+use shoal_model::messages::session::HELD_LEASE;
+use shoal_model::primitives::fencing;
 use shoal_model::spec::OnPartition;
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{
-    Availability, Cluster, Node, NodeId, NodeRole, NodeState, Task, Timestamp, Version, fence,
+    Availability, Cluster, Node, NodeId, NodeRole, NodeState, Task, Timestamp, Version,
 };
 use shoal_store::consensus::Member;
 use shoal_store::{State, holds_node};
@@ -132,7 +134,7 @@ fn fence_of(state: &State, node: &Node, now: Timestamp) -> Duration {
         return fence_after_down(state, now.into());
     }
     let held = node.hold_until.map_or(Duration::ZERO, |_| HELD_LEASE);
-    longest_fence_timeout(state, now.into()).max(held) + fence::MARGIN
+    longest_fence_timeout(state, now.into()).max(held) + fencing::MARGIN
 }
 
 /// Keeps [`Cluster::former_managers`] in step with a node that is given `role`.
@@ -191,7 +193,7 @@ pub fn node_to_lose(state: &State, id: NodeId) -> Result<&Node, Failure> {
     if node.is_down() {
         let name = node.display_name();
         return Err(Failure::precondition(format!(
-            "node `{name}` is down already: `shoal status` shows what that has cost"
+            "node `{name}` is down already: `shoal status` shows the impact"
         )));
     }
     Ok(node)

@@ -1,10 +1,11 @@
 //! Opening and closing the access port.
 
-use crate::{Failure, no_cluster, port};
+use crate::access::port;
+use crate::{Failure, no_cluster};
 use shoal_model::access::port::{AccessPort, DEFAULT_PORT};
 use shoal_model::cluster::RootCa;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::OpenAccessPort;
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{Cluster, CredentialId};
 use shoal_store::State;
 
@@ -15,8 +16,8 @@ pub fn check_caller(
 ) -> Result<(), Failure> {
     if request.retired_root.is_some() && credential.is_some() {
         return Err(Failure::precondition(
-            "a new root ends all logins, also yours: run `shoal access open --new-root` on a \
-             manager, where you need none",
+            "a new root certificate revokes all logins, including yours: run `shoal access open \
+             --new-root` on a manager, where you need no login",
         ));
     }
     Ok(())

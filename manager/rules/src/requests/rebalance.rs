@@ -1,9 +1,9 @@
-//! Which services are levelled when a user asks for it.
+//! Which services are rebalanced when a user asks for it.
 
 use crate::Failure;
 use crate::service::{live_service, written};
-use shoal_model::command::StoreAction;
-use shoal_model::placement::Rebalance;
+use shoal_model::spec::placement::Rebalance;
+use shoal_model::store::command::StoreAction;
 use shoal_model::{Service, ServiceId, Timestamp};
 use shoal_store::State;
 use std::collections::BTreeSet;

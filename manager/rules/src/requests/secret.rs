@@ -1,10 +1,10 @@
 //! Updating a secret or a config.
 
 use crate::Failure;
-use crate::secret::replacement;
+use crate::service::secret::replacement;
 use shoal_model::Timestamp;
-use shoal_model::command::StoreAction;
 use shoal_model::control::request::UpdateSecret;
+use shoal_model::store::command::StoreAction;
 use shoal_store::State;
 
 /// Gives a secret or a config new labels or new data.

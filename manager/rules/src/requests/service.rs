@@ -1,16 +1,20 @@
 //! Updating a service, and the warnings about a new spec.
 
+use crate::data::colocation;
+use crate::data::second_writer::SpecChange;
+use crate::data::volumes::{mount_changes, review};
 use crate::deployment::dialect;
-use crate::second_writer::SpecChange;
+use crate::ingress::{access_bypass, traefik_labels};
+use crate::orchestrator::group_waits;
 use crate::service::{
     live_service, pinned, previous_spec, revived, try_out, update, written_specs,
 };
-use crate::volumes::{mount_changes, review};
-use crate::{Failure, detours, group_waits, guards, labels, together, validate};
-use shoal_model::command::{Command, StoreAction};
+use crate::{Failure, guards, validate};
+use shoal_model::cluster::level;
 use shoal_model::control::request::{ReviewService, UpdateService};
-use shoal_model::history::{Rollout, SpecVersion, restored};
-use shoal_model::{Service, ServiceSpec, Timestamp, Version, level};
+use shoal_model::service::history::{Rollout, SpecVersion, restored};
+use shoal_model::store::command::{Command, StoreAction};
+use shoal_model::{Service, ServiceSpec, Timestamp, Version};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
@@ -134,7 +138,7 @@ pub fn check_data(state: &State, actions: &[StoreAction], is_strict: bool) -> Re
     written_specs(actions).try_for_each(|spec| {
         SpecChange::of(state, spec).check(is_strict)?;
         let stored = state.service_by_name(&spec.name);
-        stored.map_or(Ok(()), |stored| together::check_service(state, stored, spec))
+        stored.map_or(Ok(()), |stored| colocation::check_service(state, stored, spec))
     })
 }
 
@@ -157,8 +161,8 @@ pub fn warnings(state: &State, request: &ReviewService) -> Vec<String> {
     }
     warnings.extend(review::warnings(state, &spec, request.rollback));
     warnings.extend(SpecChange::of(state, &spec).path_warnings());
-    warnings.extend(detours::warnings(state, &spec));
-    warnings.extend(crate::rollback::withheld_data_warnings(state, &spec));
-    warnings.extend(labels::review(state, &spec));
+    warnings.extend(access_bypass::warnings(state, &spec));
+    warnings.extend(crate::orchestrator::rollback::withheld_data_warnings(state, &spec));
+    warnings.extend(traefik_labels::review(state, &spec));
     warnings
 }

@@ -1,16 +1,18 @@
 //! Staging the parts of a stack, choosing among its versions, and steering its deployment.
 
 use crate::deployment::reversal;
+use crate::task::stop_order;
+use crate::validate::preview;
 use crate::variables::{record, taking};
-use crate::{Failure, access, preview, stop_order};
-use shoal_model::command::{Object, StoreAction};
+use crate::{Failure, access};
 use shoal_model::control::Deployed;
 use shoal_model::control::request::{DeployStack, StageStack};
-use shoal_model::object::StoreObject as _;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::stack::{
     CanaryStage, DeploymentState, Item, STACK_BYTES_MAX, Stack, StackPart, StackVersion,
 };
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::store::object::StoreObject as _;
 use shoal_model::{DeploymentId, Meta, Timestamp};
 use shoal_store::State;
 use std::time::Duration;
@@ -100,7 +102,8 @@ pub fn failure(
         return Ok(Vec::new());
     }
     stack.current.state = DeploymentState::Failed;
-    stack.deployment.error = Some(shoal_model::error::printable(&request.reason, REASON_CHARS_MAX));
+    stack.deployment.error =
+        Some(shoal_model::primitives::error::printable(&request.reason, REASON_CHARS_MAX));
     Ok(vec![StoreAction::Update(Object::Stack(Box::new(stack)))])
 }
 
@@ -116,7 +119,7 @@ pub fn removal(state: &State, name: &str) -> (Vec<StoreAction>, Vec<DeploymentId
 }
 
 /// Works like [`removal`], unless the stack's services have to stop in an order. The record then
-/// stays until the leader has [taken the stack apart](crate::stack_removal).
+/// stays until the leader has [taken the stack apart](crate::deployment::removal).
 pub fn teardown(state: &State, name: &str) -> (Vec<StoreAction>, Vec<DeploymentId>) {
     let is_ordered = |stack: &&Stack| {
         stack.expiry.is_none() && (stack.is_removing || stop_order::matters(state, stack))

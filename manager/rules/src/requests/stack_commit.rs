@@ -1,22 +1,30 @@
-//! Checks a whole version before anything of it counts, and makes the stack that names it.
+//! Checks a whole version before any of it takes effect, and builds the stack object that refers to
+//! it.
 
+use crate::access::images;
+use crate::data::binds;
+use crate::data::colocation;
+use crate::data::second_writer::SpecChange;
+use crate::data::volumes::writers;
 use crate::deployment::order::{is_restart_due, live, note_restarts, race_warnings};
 use crate::deployment::steps::{Decision, Steps, is_in_the_way, is_of};
-use crate::deployment::{binds, canary, dialect, orphans, passwords, project_paths, reversal};
-use crate::second_writer::SpecChange;
-use crate::volumes::writers;
-use crate::{Failure, images, labels, preview, rollback, service, together};
+use crate::deployment::{canary, dialect, orphans, passwords, project_paths, reversal};
+use crate::ingress::traefik_labels;
+use crate::orchestrator::rollback;
+use crate::validate::preview;
+use crate::{Failure, service};
 use shoal_model::cluster::Redacted;
-use shoal_model::command::{Rejection, StoreAction};
+use shoal_model::cluster::level;
 use shoal_model::control::request::DeployStack;
 use shoal_model::control::{Deployed, StackChange};
-use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
 use shoal_model::rpc::ErrorCode;
+use shoal_model::stack::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
 use shoal_model::stack::{
     Content, Deployment, DeploymentState, Item, Member, Role, STACK_BYTES_MAX, SecretData, Stack,
     StackNetwork, StackSecret, StackVersion, Stage,
 };
-use shoal_model::{Author, Meta, Service, ServiceId, ServiceSpec, StackId, level};
+use shoal_model::store::command::{Rejection, StoreAction};
+use shoal_model::{Author, Meta, Service, ServiceId, ServiceSpec, StackId};
 use shoal_store::State;
 use shoal_store::consensus::ProposeError;
 use std::collections::BTreeSet;
@@ -344,7 +352,7 @@ pub fn trial(
     let orphans = left_out.iter().filter_map(|id| live(copy.state(), *id));
     outcome.orphans = orphans.map(|service| service.spec.name.clone()).collect();
     check_writers(&at_start, copy.state(), &stack.deployment)?;
-    outcome.together = together::check_stack(&at_start, copy.state(), steps.name)?;
+    outcome.together = colocation::check_stack(&at_start, copy.state(), steps.name)?;
     // Beside a canary, a service with data waits for the promotion.
     if stack.deployment.options.canary.is_none() {
         outcome.warnings.extend(race_warnings(&services, &at_start, copy.state()));
@@ -352,7 +360,9 @@ pub fn trial(
     outcome.warnings.extend(passwords::warnings(&services, &at_start, copy.state()));
     outcome.binds = binds::needed(&at_start, &steps.items);
     // A router may use a middleware of a service that is released after its own.
-    outcome.warnings.extend(labels::warnings(at_start.translation(), copy.state().translation()));
+    outcome
+        .warnings
+        .extend(traefik_labels::warnings(at_start.translation(), copy.state().translation()));
     Ok(outcome)
 }
 
@@ -519,7 +529,7 @@ fn try_secret(
     let actions = steps.secret(copy.state(), secret)?;
     if secret.data == SecretData::Unknown && steps.is_rollback {
         outcome.warnings.push(format!(
-            "{kind} `{name}` can't be restored, because the cluster no longer has that data: it keeps its present data"
+            "{kind} `{name}` can't be restored, because the cluster no longer has that data: it keeps its current data"
         ));
     }
     if let Some(stored) = copy.state().secret_by_name(kind, &name)
@@ -529,7 +539,7 @@ fn try_secret(
         if steps.keeps_for_backups(copy.state(), stored) {
             outcome
                 .warnings
-                .push(format!("{kind} `{name}` keeps its present data, because backups need it"));
+                .push(format!("{kind} `{name}` keeps its current data, because backups need it"));
         } else if copy.state().changes_backup_password(stored, &data.0) {
             outcome.warnings.push(format!(
                 "{kind} `{name}` gets another password, but the repositories of the backups keep theirs: unless you \

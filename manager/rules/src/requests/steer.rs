@@ -2,16 +2,17 @@
 //! a job now.
 
 use super::service::check_data;
+use crate::Failure;
+use crate::data::volumes::mount_changes;
+use crate::data::volumes::protection::for_rollback;
+use crate::service::canary;
 use crate::service::{live_service, revived, update, written};
-use crate::volumes::mount_changes;
-use crate::volumes::protection::for_rollback;
-use crate::{Failure, canary};
-use shoal_model::command::StoreAction;
 use shoal_model::control::Steering;
 use shoal_model::control::request::SteerService;
-use shoal_model::history::{self, SpecVersion};
 use shoal_model::rpc::ErrorCode;
+use shoal_model::service::history::{self, SpecVersion};
 use shoal_model::service::{UpdateState, UpdateStatus};
+use shoal_model::store::command::StoreAction;
 use shoal_model::{Service, Timestamp};
 use shoal_store::State;
 

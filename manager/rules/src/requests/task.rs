@@ -3,7 +3,7 @@
 use crate::Failure;
 use shoal_model::TaskId;
 use shoal_model::access::Access;
-use shoal_model::command::StoreAction;
+use shoal_model::store::command::StoreAction;
 use shoal_store::State;
 
 /// Ends a one-off task. One that the caller does not see counts as ended.

@@ -1,19 +1,20 @@
 //! Removing a volume, changing its policy, and asking for its backups and checks.
 
-use crate::volumes::changes::{
+use crate::Failure;
+use crate::data::volumes::changes::{
     backed_up_with, backup_obstacle, fail_backup, keep_snapshots, operation_name, set_policy,
     update, want_backup,
 };
-use crate::volumes::placement::check_layout;
-use crate::volumes::{terms, writers};
-use crate::{Failure, preview, validate};
-use shoal_model::command::{ObjectKey, StoreAction};
+use crate::data::volumes::placement::check_layout;
+use crate::data::volumes::{terms, writers};
+use crate::validate::{self, preview};
 use shoal_model::control::request::{
     BackUpVolume, CheckRepository, GetBackupCredentials, UpdateVolume,
 };
-use shoal_model::error::ReportedError;
+use shoal_model::monitoring::sentence::Sentence;
+use shoal_model::primitives::error::ReportedError;
 use shoal_model::sentence;
-use shoal_model::sentence::Sentence;
+use shoal_model::store::command::{ObjectKey, StoreAction};
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::status::AdminsBackup;
 use shoal_model::volume::{Layout, Protection, Step};
@@ -53,7 +54,7 @@ pub fn removal(state: &State, volume: &Volume) -> Result<StoreAction, Failure> {
 }
 
 /// Gives the volume a new policy.
-/// `is_missing`: the holder says that it does not have the data.
+/// `is_missing`: the primary node reports that it does not have the data.
 pub fn policy_change(
     state: &State,
     request: &UpdateVolume,
@@ -72,7 +73,8 @@ pub fn policy_change(
     validate::volume_policy("Policy", policy)?;
     if policy.off.iter().any(|part| *part != Protection::OneWriter) {
         return Err(Failure::invalid(
-            "`Policy.Off`: all but `one-writer` is for the specs of services: leave the setting out",
+            "`Policy.Off`: only `one-writer` is allowed outside a service's spec: leave the \
+             setting out",
         ));
     }
     if policy.one_writer && !stored.policy.one_writer {
@@ -131,7 +133,7 @@ pub fn volume_to_change<'a>(
     }
 }
 
-/// Asks for the backup of the volume's whole group. A backup that is running gives way: it may be
+/// Asks for the backup of the volume's whole group. A running backup is cancelled: it may be
 /// stuck, and it would lack what was written since its start.
 pub fn backup(
     state: &State,
@@ -219,7 +221,7 @@ pub(super) fn refuse_operation(volume: &Volume) -> Result<(), Failure> {
         String::new()
     };
     Err(Failure::precondition(format!(
-        "the {kind} of volume `{name}` is under way: wait for its end{or}"
+        "the {kind} of volume `{name}` is in progress: wait for it to finish{or}"
     )))
 }
 

@@ -1,16 +1,16 @@
-//! The operator's decisions where the disks know more than the records: which data is the volume,
-//! and which node is off.
+//! The operator's decisions when the disks contradict the cluster's records: which data the volume
+//! should use, and which node is off.
 
 use super::volume::local_volume;
-use super::volume_data::{ReplaceError, begin, check_holder, check_stamps, has_begun};
+use super::volume_data::{ReplaceError, begin, check_holder, check_markers, has_begun};
+use crate::data::volumes::changes::operation;
+use crate::data::volumes::placement::{UnfitNode, check_storage, mates};
+use crate::data::volumes::{group, markers};
 use crate::task::orphan;
-use crate::volumes::changes::operation;
-use crate::volumes::placement::{UnfitNode, check_storage, mates};
-use crate::volumes::{group, stamps};
 use crate::{Failure, IdSource, validate};
-use shoal_model::command::{ACTIONS_PER_COMMAND_MAX, Object, StoreAction};
 use shoal_model::control::request::{AdoptVolume, ReplaceVolumeData};
 use shoal_model::spec::OnPartition;
+use shoal_model::store::command::{ACTIONS_PER_COMMAND_MAX, Object, StoreAction};
 use shoal_model::volume::found::LocalData;
 use shoal_model::volume::{DataSource, Operation};
 use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume};
@@ -24,7 +24,8 @@ const PATH_BYTES_MAX: usize = 4_096;
 #[derive(Debug, thiserror::Error)]
 enum AdoptionError {
     #[error(
-        "say with `--node` which node has the data; `shoal volume ls --cluster` lists what is set aside"
+        "use `--node` to specify which node has the data; `shoal volume ls --cluster` lists the \
+         retained volumes"
     )]
     WhichNode,
     #[error("node `{node}` does not answer; `--node` names another that has the data")]
@@ -34,12 +35,13 @@ enum AdoptionError {
     #[error("node `{node}` has another volume of that name")]
     NameTaken { node: String },
     #[error(
-        "a task writes it together with volume `{name}`, of which node `{place}` has no data of the same \
-         instant, so a database on them may be corrupt afterwards; `--force` goes on all the same"
+        "a task writes it together with volume `{name}`, of which node `{place}` has no data from \
+         the same instant, so a database on them may be corrupt afterwards; `--force` continues \
+         anyway"
     )]
     GroupIncomplete { name: String, place: String },
     #[error(
-        "a task mounts it together with volume `{name}`, which is not on node `{place}`; `--force` goes on all the same"
+        "a task mounts it together with volume `{name}`, which is not on node `{place}`; `--force` continues anyway"
     )]
     MateElsewhere { name: String, place: String },
     #[error(transparent)]
@@ -59,10 +61,10 @@ pub fn adoption(
     validate::volume_name("Name", &request.name)?;
     match &request.data {
         LocalData::Volume(name) => validate::volume_name("From", name)?,
-        LocalData::Folder(path)
+        LocalData::Directory(path)
             if path.starts_with('/') && path.len() <= PATH_BYTES_MAX && !path.contains('\0') => {}
-        LocalData::Folder(_) => {
-            return Err(Failure::invalid("`From`: a folder needs an absolute path"));
+        LocalData::Directory(_) => {
+            return Err(Failure::invalid("`From`: a directory needs an absolute path"));
         }
     }
     let refusal = |why: AdoptionError| {
@@ -87,7 +89,7 @@ pub fn adoption(
     let is_doubted = volume.status.doubt.is_some();
     let is_holder_off = check_holder(state, volume, &as_replacement, is_doubted)
         .map_err(|err| refusal(err.into()))?;
-    check_stamps(state, volume, &as_replacement).map_err(|err| refusal(err.into()))?;
+    check_markers(state, volume, &as_replacement).map_err(|err| refusal(err.into()))?;
     let mut parts = vec![(volume, request.id, request.data.clone())];
     for mate in mates(state, volume) {
         match data_beside(state, (volume, &request.data), mate, node) {
@@ -109,8 +111,8 @@ pub fn adoption(
     begun.collect()
 }
 
-/// The node that has the data. Data under the volume's own name is looked for only on the holder:
-/// another node's word that it has newer data must never be taken by default.
+/// The node that has the data. Data under the volume's own name is looked for only on the primary
+/// node: another node's claim to have newer data must never be trusted by default.
 fn choose_node<'a>(state: &'a State, request: &AdoptVolume) -> Result<&'a Node, AdoptionError> {
     let volume = state.volume(request.volume_id);
     let mut candidates = BTreeSet::from_iter(request.node_id);
@@ -120,10 +122,10 @@ fn choose_node<'a>(state: &'a State, request: &AdoptVolume) -> Result<&'a Node, 
         } else {
             let former = volume.iter().flat_map(|volume| &volume.status.former);
             let has_stray =
-                |node: &&Node| stamps::strays(state, node).any(|found| found.name == *name);
+                |node: &&Node| markers::strays(state, node).any(|found| found.name == *name);
             candidates.extend(
                 former
-                    .filter(|former| former.aside_as.as_ref() == Some(name))
+                    .filter(|former| former.retained_as.as_ref() == Some(name))
                     .map(|former| former.node_id),
             );
             candidates.extend(state.nodes_with_data().filter(has_stray).map(|node| node.id));
@@ -178,9 +180,9 @@ fn data_beside(
     let is_in_use = *adopted == LocalData::Volume(volume.name.clone());
     let found = if is_in_use {
         let mut strays =
-            stamps::strays(state, node).filter(|found| stamps::epoch_of(mate, found).is_some());
+            markers::strays(state, node).filter(|found| markers::epoch_of(mate, found).is_some());
         let is_doubted = mate.node_id == node.id
-            && (mate.newer_copy().is_some() || !stamps::conflicts(state, mate).is_empty());
+            && (mate.newer_copy().is_some() || !markers::conflicts(state, mate).is_empty());
         (is_doubted || strays.any(|found| found.name == mate.name)).then(|| mate.name.clone())
     } else {
         set_aside_with(volume, adopted, mate, node.id)
@@ -206,9 +208,9 @@ fn set_aside_with(
 ) -> Option<String> {
     let LocalData::Volume(name) = adopted else { return None };
     let mut own = volume.status.former.iter().filter(|former| former.node_id == node_id);
-    let at = own.find(|former| former.aside_as.as_ref() == Some(name))?.replaced_at?;
+    let at = own.find(|former| former.retained_as.as_ref() == Some(name))?.replaced_at?;
     let mut others = mate.status.former.iter().filter(|former| former.node_id == node_id);
-    others.find(|former| former.replaced_at == Some(at))?.aside_as.clone()
+    others.find(|former| former.replaced_at == Some(at))?.retained_as.clone()
 }
 
 /// Takes the word of the user that a node is off: no volume waits for its report, and its fenced

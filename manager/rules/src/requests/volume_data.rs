@@ -1,18 +1,20 @@
 //! Beginning and cancelling the operations that move or replace a volume's data.
 
 use super::volume::{backup_cancellation, local_volume, refuse_operation};
-use crate::replica_group;
-use crate::volumes::changes::{end_operation, operation, operation_name, update};
-use crate::volumes::placement::{
+use crate::data::replica_group;
+use crate::data::volumes::changes::{end_operation, operation, operation_name, update};
+use crate::data::volumes::placement::{
     UnfitNode, check_apart, check_storage, check_tasks, company, lacks_programs, mates, rank,
     summary,
 };
-use crate::volumes::restore::{SplitsGroup, check_alone};
-use crate::volumes::{failover, stamps};
-use crate::{Failure, IdSource, group_waits, room, validate};
-use shoal_model::command::{Object, ObjectKey, StoreAction};
+use crate::data::volumes::restore::{SplitsGroup, check_alone};
+use crate::data::volumes::{failover, markers};
+use crate::orchestrator::group_waits;
+use crate::task::capacity;
+use crate::{Failure, IdSource, validate};
 use shoal_model::control::request::{ReplaceVolumeData, RestoreNewVolume};
 use shoal_model::rpc::ErrorCode;
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{DataSource, Layout, Operation, Repository, Step};
 use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume, VolumeId};
@@ -29,7 +31,7 @@ pub(crate) enum ReplaceError {
     AwaitedNode { name: String },
     #[error("{reason}: {fix}{or}")]
     NewerData { reason: String, fix: String, or: &'static str },
-    #[error("node `{node}` has no data of it")]
+    #[error("node `{node}` has no data for this volume")]
     NoData { node: String },
     #[error(
         "node `{node}` answers, and has newer data than any copy: `shoal volume move {name}` loses nothing"
@@ -49,31 +51,33 @@ pub(crate) enum ReplaceError {
     #[error(transparent)]
     Node(#[from] UnfitNode),
     #[error(
-        "it has to be on one node with volume `{name}`, which is a tmpfs, a device or a plugin's and can't \
-         be moved: if that one can be made anew, scale its services to 0 and run `shoal volume rm --cluster {name}`"
+        "it has to be on one node with volume `{name}`, which is a tmpfs, a device or a plugin's \
+         and can't be moved: if that one can be recreated, scale its services to 0 and run `shoal \
+         volume rm --cluster {name}`"
     )]
     MateIsFixed { name: String },
     #[error("it is on node `{name}` already")]
     AlreadyThere { name: String },
-    #[error("node `{name}` has no whole copy")]
+    #[error("node `{name}` has no complete standby copy")]
     NoCopyOnNode { name: String },
     #[error(
-        "{why}, so a database on these volumes may be corrupt afterwards; `--force` goes on all the same"
+        "{why}, so a database on these volumes may be corrupt afterwards; `--force` continues anyway"
     )]
     NotWhole { why: Box<failover::NoFailover> },
     #[error("node `{id}` does not exist")]
     UnknownNode { id: NodeId },
     #[error(
-        "it has no whole copy: restore a backup with `shoal volume restore {name}{flag}`, or give up its data and \
-         start with an empty volume with `shoal volume reset {name}{flag}`"
+        "it has no complete standby copy: restore a backup with `shoal volume restore \
+         {name}{flag}`, or discard its data and start with an empty volume with `shoal volume \
+         reset {name}{flag}`"
     )]
     NoWholeCopy { name: String, flag: &'static str },
     #[error("no node can take it: {reasons}")]
     NoNode { reasons: String },
 }
 
-/// The actions that begin the operation. `is_missing`: the holder says that it does not have the
-/// data.
+/// The actions that begin the operation. `is_missing`: the primary node reports that it does not
+/// have the data.
 pub fn replacement(
     state: &State,
     request: &ReplaceVolumeData,
@@ -115,7 +119,7 @@ pub fn replacement(
         if member.id == volume.id { *id } else { OperationId::from_bits(ids.bits()) }
     };
     let begun = |member: &Volume, operation: Operation| {
-        check_stamps(state, member, request).map_err(refusal)?;
+        check_markers(state, member, request).map_err(refusal)?;
         begin(state, member, Operation { is_holder_off, ..operation })
     };
     if let Some(node) = state.node(target).filter(|_| *source == DataSource::Copy) {
@@ -143,7 +147,7 @@ pub(super) fn begin(
 ) -> Result<StoreAction, Failure> {
     check_free(state, volume)?;
     let next_epoch =
-        stamps::next_epoch(state, volume).filter(|_| operation.source != DataSource::Holder);
+        markers::next_epoch(state, volume).filter(|_| operation.source != DataSource::Holder);
     let mut volume = volume.clone();
     volume.status.operation = Some(Operation { next_epoch, ..operation });
     volume.status.problem = None;
@@ -151,37 +155,36 @@ pub(super) fn begin(
 }
 
 /// Checks that the operation hides no data that is newer than the volume's record.
-pub(super) fn check_stamps(
+pub(super) fn check_markers(
     state: &State,
     volume: &Volume,
     request: &ReplaceVolumeData,
 ) -> Result<(), ReplaceError> {
-    let Some(warning) = stamps::warning(state, volume) else { return Ok(()) };
+    let Some(warning) = markers::warning(state, volume) else { return Ok(()) };
     let is_accepted = match request.source {
-        // A move loses nothing, but needs a holder that the leader can trust.
+        // A move loses nothing, but needs a primary node that the leader can trust.
         DataSource::Holder => volume.status.doubt.is_none(),
         DataSource::Copy if volume.newer_copy().is_some() => {
-            request.force || stamps::conflicts(state, volume).is_empty()
+            request.force || markers::conflicts(state, volume).is_empty()
         }
         DataSource::Local(_) => {
-            request.force || request.holder_is_off || stamps::awaited(state).next().is_none()
+            request.force || request.holder_is_off || markers::awaited(state).next().is_none()
         }
         _ => request.force || (request.holder_is_off && !warning.is_conflict),
     };
     if is_accepted {
         return Ok(());
     }
-    if let (DataSource::Local(_), Some(node)) = (&request.source, stamps::awaited(state).next()) {
+    if let (DataSource::Local(_), Some(node)) = (&request.source, markers::awaited(state).next()) {
         let name = node.display_name();
         return Err(ReplaceError::AwaitedNode { name });
     }
-    let or =
-        if request.source == DataSource::Holder { "" } else { "; `--force` goes on all the same" };
+    let or = if request.source == DataSource::Holder { "" } else { "; `--force` continues anyway" };
     Err(ReplaceError::NewerData { reason: warning.reason, fix: warning.fix, or })
 }
 
-/// Checks that an operation can begin on the volume. A switch can't be taken back, so one that
-/// never ends must give way.
+/// Checks that an operation can begin on the volume. A switch can't be undone, so a new operation
+/// may replace one that never finishes.
 pub(super) fn check_free(state: &State, volume: &Volume) -> Result<(), Failure> {
     let is_stuck = volume.status.problem.is_some() || state.ready_node(volume.node_id).is_none();
     let has_switched = volume
@@ -208,7 +211,7 @@ fn check_backup(
     state.volume_credentials(repository).map(drop).map_err(Failure::invalid)
 }
 
-/// Returns whether the holder is off.
+/// Returns whether the primary node is off.
 pub(super) fn check_holder(
     state: &State,
     volume: &Volume,
@@ -218,7 +221,7 @@ pub(super) fn check_holder(
     let node = state.node_name(volume.node_id);
     let name = &volume.name;
     let lacks_data = is_missing || volume.status.awaits_data || volume.newer_copy().is_some();
-    if let Some(warning) = stamps::warning(state, volume)
+    if let Some(warning) = markers::warning(state, volume)
         .filter(|_| request.source == DataSource::Holder && volume.is_closed())
     {
         return Err(ReplaceError::NewerData { reason: warning.reason, fix: warning.fix, or: "" });
@@ -249,7 +252,7 @@ pub(super) fn check_holder(
 }
 
 /// Chooses the node that gets the data. A move needs a node on which the tasks can start. The other
-/// operations only prefer one: they are the way out of a disaster, in which labels may be missing
+/// operations only prefer one: they are for disaster recovery, in which labels may be missing
 /// and nodes paused.
 fn choose_target(
     state: &State,
@@ -320,9 +323,9 @@ fn choose_target(
             company(companions, node.id),
             copy_rank,
         );
-        let is_full = !room::fits_users(state, companions.iter().copied().chain([volume]), node.id);
+        let fits = capacity::fits_users(state, companions.iter().copied().chain([volume]), node.id);
         let peers = replica_group::peers_on(state, volume, node.id);
-        (Reverse(fit), lacks_programs, peers, is_full, rank(state, companions, node))
+        (Reverse(fit), lacks_programs, peers, !fits, rank(state, companions, node))
     });
     best.map(|node| node.id).ok_or_else(|| ReplaceError::NoNode {
         reasons: summary(nodes.iter().filter_map(|node| check(node).err())),
@@ -339,8 +342,8 @@ pub fn cancellation(volume: &Volume, now: Timestamp) -> Result<StoreAction, Fail
     };
     if operation.step == Step::Activating {
         return Err(Failure::precondition(format!(
-            "the {} of volume `{name}` has made its switch, which can't be taken back; if it does not end, a failover, \
-             a restore or a reset takes its place",
+            "the {} of volume `{name}` has already switched over, and can't be cancelled; if it \
+             does not finish, replace it with a failover, a restore or a reset",
             operation_name(volume, operation)
         )));
     }
@@ -403,7 +406,8 @@ pub fn creation(
             let which = node_id
                 .map_or("every node".to_owned(), |id| format!("node `{}`", state.node_name(id)));
             Failure::precondition(format!(
-                "can't restore volume `{name}`: {which} is silent, or has a volume of that name"
+                "can't restore volume `{name}`: {which} is unreachable, or has a volume of that \
+                 name"
             ))
         })?;
     let mut volume = Volume::new(*volume_id, name.clone(), node.id);

@@ -1,21 +1,21 @@
-//! Beginning the restores that a request asks for, and rehearsals of them.
+//! Beginning the restores that a request asks for, and restore tests.
 
 use super::volume::local_volume;
-use super::volume_data::{check_stamps, creation, replacement};
-use crate::volumes::changes::update;
-use crate::volumes::restore::{Member, Obstacle, Part, Plan, Planner};
-use crate::volumes::{rehearsal, restore_target};
+use super::volume_data::{check_markers, creation, replacement};
+use crate::data::volumes::changes::update;
+use crate::data::volumes::restore::{Member, Obstacle, Part, Plan, Planner};
+use crate::data::volumes::{restore_target, restore_test};
 use crate::{Failure, IdSource, validate};
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     RehearseVolume, ReplaceVolumeData, RestoreNewVolume, RestoreVolumes,
 };
 use shoal_model::rpc::ErrorCode;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::DataSource;
-use shoal_model::volume::rehearsal::Rehearsal;
 use shoal_model::volume::restore::{
     Decision, Goal, LISTED_BACKUPS_MAX, ListKey, NamedVolume, Pick,
 };
+use shoal_model::volume::restore_test::RestoreTest;
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId};
 use shoal_store::State;
@@ -26,7 +26,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 pub struct Leader<'a> {
     pub now: Timestamp,
     pub ids: &'a dyn IdSource,
-    /// Whether the holder says that it does not have the volume's data.
+    /// Whether the primary node reports that it does not have the volume's data.
     pub is_missing: &'a dyn Fn(&Volume) -> bool,
 }
 
@@ -250,7 +250,7 @@ fn begin(
         };
         let refusal =
             |why| Failure::precondition(format!("can't restore volume `{}`: {why}", volume.name));
-        check_stamps(state, volume, &restore).map_err(refusal)?;
+        check_markers(state, volume, &restore).map_err(refusal)?;
         // The restore is forced, because the plan covers the volume's whole group, or the user has
         // agreed that it does not.
         let restore = ReplaceVolumeData { force: true, ..restore };
@@ -278,29 +278,29 @@ pub fn stranded(state: &State, decisions: &[Decision]) -> Vec<String> {
     begun.flat_map(|volume| restore_target::stranded(state, volume)).collect()
 }
 
-/// Asks for a rehearsal.
-/// A rehearsal that is running gives way: it may be stuck, or be of an older backup.
-pub fn rehearse(
+/// Asks for a restore test.
+/// A running restore test is replaced: it may be stuck, or be of an older backup.
+pub fn test_restore(
     state: &State,
     request: &RehearseVolume,
     now: Timestamp,
 ) -> Result<Vec<StoreAction>, Failure> {
     let mut volume = local_volume(state, request.volume_id)?.clone();
-    let rehearsals = &volume.status.rehearsals;
+    let restore_tests = &volume.status.restore_tests;
     let known = [
-        rehearsals.running.as_ref().map(|running| running.id),
-        rehearsals.last_success.as_ref().map(|proof| proof.id),
-        rehearsals.last_failure.as_ref().map(|failure| failure.id),
+        restore_tests.running.as_ref().map(|running| running.id),
+        restore_tests.last_success.as_ref().map(|proof| proof.id),
+        restore_tests.last_failure.as_ref().map(|failure| failure.id),
     ];
     if known.contains(&Some(request.id)) {
         return Ok(Vec::new());
     }
-    if let Err(why) = rehearsal::Setup::of(state, &volume) {
+    if let Err(why) = restore_test::Setup::of(state, &volume) {
         return Err(Failure::precondition(format!(
-            "can't rehearse volume `{}`: {why}",
+            "can't run a restore test of volume `{}`: {why}",
             volume.name
         )));
     }
-    volume.status.rehearsals.running = Some(Rehearsal::new(request.id, now));
+    volume.status.restore_tests.running = Some(RestoreTest::new(request.id, now));
     Ok(vec![update(volume)])
 }

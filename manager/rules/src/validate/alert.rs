@@ -1,9 +1,9 @@
 //! Receivers of alerts and of audit records, and silences. No refusal repeats a URL.
 
 use super::{Invalid, ensure};
-use shoal_model::alert::{Form, ReceiverSpec, SilenceSpec};
-use shoal_model::audit::{AuditReceiver, Destination};
-use shoal_model::condition::NAME_CHARS_MAX;
+use shoal_model::cluster::audit::{AuditReceiver, Destination};
+use shoal_model::monitoring::alert::{Form, ReceiverSpec, SilenceSpec};
+use shoal_model::monitoring::condition::NAME_CHARS_MAX;
 use std::time::Duration;
 
 const WORD_CHARS_MAX: usize = 63;

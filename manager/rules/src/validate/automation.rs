@@ -1,8 +1,8 @@
-//! The settings by which the leader changes a service by itself.
+//! The settings for autoscaling and automatic image updates.
 
 use super::{Invalid, REPLICAS_MAX, ensure};
-use shoal_model::automation::Autoscale;
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
+use shoal_model::service::automation::Autoscale;
 use shoal_model::{ServiceMode, ServiceSpec};
 
 /// A task can't use more than its limit, so above this target its use could never exceed the
@@ -19,7 +19,7 @@ pub(super) fn autoscale(spec: &ServiceSpec) -> Result<(), Invalid> {
     })?;
     ensure(1 <= min && min <= max && max <= REPLICAS_MAX, FIELD, || {
         format!(
-            "`{min}-{max}`: expected the least and then the most replicas, from 1 to {REPLICAS_MAX}"
+            "`{min}-{max}`: expected the minimum and then the maximum number of replicas, from 1 to {REPLICAS_MAX}"
         )
     })?;
     for (key, percent) in [("cpu", cpu_percent), ("memory", memory_percent)] {
@@ -33,12 +33,13 @@ pub(super) fn autoscale(spec: &ServiceSpec) -> Result<(), Invalid> {
     let resources = &spec.task.resources;
     let has_memory = resources.limits.memory_bytes > 0 || resources.reservations.memory_bytes > 0;
     ensure(memory_percent.is_none() || has_memory, &format!("{FIELD}.memory"), || {
-        "it is a share of a task's memory: add `--limit-memory` or `--reserve-memory`".to_owned()
+        "it is a percentage of a task's memory: add `--limit-memory` or `--reserve-memory`"
+            .to_owned()
     })?;
     spec.local_data().map_or(Ok(()), |mount| {
         let problem = format!(
             "`{}` holds data of one task or node, which replicas that come and go would not share: \
-             use a shared volume with `many-writers` or a read-only bind, or scale by hand",
+             use a shared volume with `many-writers` or a read-only bind, or scale manually",
             mount.target.escape_debug()
         );
         Err(Invalid::new(FIELD, problem))
@@ -50,7 +51,7 @@ pub(super) fn follow_image(spec: &ServiceSpec) -> Result<(), Invalid> {
     let Some(seconds) = spec.follow_image_s else { return Ok(()) };
     ensure(seconds > 0, FIELD, || "use at least a second".to_owned())?;
     ensure(spec.job.is_none() || spec.schedule.is_some(), FIELD, || {
-        "each new image would run the job again: give it a schedule, or update it by hand"
+        "each new image would run the job again: give it a schedule, or update it manually"
             .to_owned()
     })?;
     let image = &spec.task.container.image;

@@ -2,8 +2,9 @@
 
 use super::{Invalid, ensure, labels, list_bound};
 use crate::allocator::subnets::IPV4_PREFIX_LEN;
+use shoal_model::ClusterSpec;
 use shoal_model::cluster::{LEASE_MARGIN_MS, TASK_HISTORY_ALL};
-use shoal_model::{ClusterSpec, fence};
+use shoal_model::primitives::fencing;
 use shoal_transport::external::{ExternalError, OPTIONS, Url};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -72,7 +73,7 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
     let election = spec.raft_ticks.election;
     let is_raised = election > shoal_model::cluster::RaftTicks::default().election;
     let gap_ms = u64::from(election) * ELECTION_MS_PER_TICK + spec.heartbeat_period_ms;
-    let fits = Duration::from_millis(gap_ms) < fence::signal_after(spec.fence_timeout());
+    let fits = Duration::from_millis(gap_ms) < fencing::signal_after(spec.fence_timeout());
     ensure(!is_raised || fits, "Raft.ElectionTick", || {
         format!(
             "{election}: an election may take {gap_ms} ms, and tasks with `--on-partition stop` \

@@ -1,12 +1,13 @@
 //! Container specs.
 
 use super::{Invalid, duration, ensure, labels, list_bound, mounts, names, no_nul};
-use shoal_model::container::{
+use shoal_model::service::template;
+use shoal_model::spec::container::{
     Capability, Rlimit, SettingError, Signal, SysctlNamespace, is_host_address,
 };
-use shoal_model::device::Device;
+use shoal_model::spec::device::Device;
 use shoal_model::spec::{DnsConfig, Healthcheck, Ulimit};
-use shoal_model::{ContainerSpec, ServiceSpec, template};
+use shoal_model::{ContainerSpec, ServiceSpec};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 

@@ -1,16 +1,18 @@
 //! Validation of user requests. Every refusal names the field as Docker's API does, the value, and
-//! the way out.
+//! the fix.
 
 mod alert;
 mod automation;
 mod cluster;
 mod container;
+pub(crate) mod implied_job;
 mod mounts;
 mod names;
 mod network;
 mod node;
 mod placement;
 mod ports;
+pub mod preview;
 mod route;
 mod route_options;
 mod secret;

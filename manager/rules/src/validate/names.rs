@@ -1,7 +1,7 @@
 //! Names by Docker's rules.
 
 use super::{Invalid, ensure};
-use shoal_model::reference::check_name_or_id;
+use shoal_model::image::reference::check_name_or_id;
 
 /// Maximum length of a service's name: it is a DNS label.
 const SERVICE_NAME_CHARS_MAX: usize = 63;

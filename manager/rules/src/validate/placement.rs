@@ -1,8 +1,8 @@
 //! Affinities and rebalancing.
 
 use super::{Invalid, duration, ensure, names};
-use shoal_model::placement::{AFFINITIES_MAX, Affinity, AffinityKind, Together};
-use shoal_model::replica_group::Membership;
+use shoal_model::spec::placement::{AFFINITIES_MAX, Affinity, AffinityKind, Together};
+use shoal_model::spec::replica_group::Membership;
 use shoal_model::{ServiceMode, ServiceSpec};
 use shoal_scheduler::constraint::Key;
 use shoal_store::State;
@@ -24,7 +24,9 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
     })?;
     replica_group(spec)?;
     ensure(spec.affinities.len() <= AFFINITIES_MAX, NEAR, || {
-        format!("near and apart together may name at most {AFFINITIES_MAX} services")
+        format!(
+            "affinity and anti-affinity rules together may name at most {AFFINITIES_MAX} services"
+        )
     })?;
     let mut seen = BTreeSet::new();
     for affinity in &spec.affinities {
@@ -47,7 +49,9 @@ pub(super) fn settings(spec: &ServiceSpec) -> Result<(), Invalid> {
             "a service can't be near itself: use `--constraint`".to_owned()
         })?;
         ensure(seen.insert((other, &affinity.label)), field, || {
-            format!("`{affinity}`: service `{other}` is named twice for the same kind of place")
+            format!(
+                "`{affinity}`: service `{other}` is named twice for the same topology (node or label)"
+            )
         })?;
     }
     Ok(())

@@ -12,7 +12,7 @@ use shoal_store::State;
 use std::collections::BTreeSet;
 
 const FIELD: &str = "Shoal.Routes";
-/// The most address blocks in a route's `allow`. Each request walks through that list.
+/// The maximum number of address blocks in a route's `allow`. Each request walks through that list.
 const BLOCKS_MAX: usize = 256;
 const HEADERS_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 128;
@@ -196,7 +196,7 @@ fn header_names<'a>(
 }
 
 fn is_token(text: &str) -> bool {
-    text.len() <= NAME_BYTES_MAX && shoal_model::route_options::is_token(text)
+    text.len() <= NAME_BYTES_MAX && shoal_model::route::options::is_token(text)
 }
 
 fn blocks(list: &[IpNet]) -> Result<(), RouteError> {
@@ -211,7 +211,7 @@ pub(super) fn proxy(settings: &ProxySettings) -> Result<(), Invalid> {
     blocks(&settings.trusted_proxies).map_err(|why| Invalid::new("Shoal.TrustedProxies", why))?;
     let has_peers = !settings.proxy_protocol || !settings.trusted_proxies.is_empty();
     ensure(has_peers, "Shoal.ProxyProtocol", || {
-        "only trusted proxies speak it, and there are none: name them with `--trusted-proxy`"
+        "it is accepted only from trusted proxies, and there are none: name them with `--trusted-proxy`"
             .to_owned()
     })
 }

@@ -1,12 +1,13 @@
 //! The values of those options of a route that change its requests or its responses.
 
 use shoal_model::route::RouteOptions;
-use shoal_model::route_options::{
+use shoal_model::route::options::{
     Cors, ErrorPages, RateLimit, RequestHeader, StatusRange, is_authority, is_framing_header,
     is_token,
 };
 
-/// The most items in each list of a route's options. Each request walks through those lists.
+/// The maximum number of items in each list of a route's options. Each request walks through those
+/// lists.
 const ITEMS_MAX: usize = 32;
 const ITEM_BYTES_MAX: usize = 300;
 const VALUE_BYTES_MAX: usize = 4_096;
@@ -140,7 +141,7 @@ fn error_pages(pages: &ErrorPages) -> Result<(), OptionError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::route_options::Stage;
+    use shoal_model::route::options::Stage;
 
     #[test]
     fn a_request_header_frames_nothing_and_leaves_a_host() {

@@ -1,14 +1,15 @@
 //! Secrets and configs, and the references of services to them. No refusal quotes data.
 
 use super::{Invalid, ensure, labels, list_bound, no_nul};
-use crate::expansion::{FileValues, TEMPLATED_FILES_BYTES_MAX, task_count};
-use shoal_model::certificate::{CertificateSource, SECRET_LABEL};
-use shoal_model::container::Signal;
+use crate::task::expansion::{FileValues, TEMPLATED_FILES_BYTES_MAX, task_count};
+use shoal_model::ingress::certificate::{CertificateSource, SECRET_LABEL};
 use shoal_model::secret::{
     OnChange, SecretKind, SecretRef, SecretSpec, TASK_FILES_BYTES_MAX, TASK_VARIABLES_BYTES_MAX,
     variable_value,
 };
-use shoal_model::{ContainerSpec, Secret, ServiceSpec, template};
+use shoal_model::service::template;
+use shoal_model::spec::container::Signal;
+use shoal_model::{ContainerSpec, Secret, ServiceSpec};
 use shoal_store::State;
 use shoal_transport::ca::site::Site;
 use std::borrow::Cow;

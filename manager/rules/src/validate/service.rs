@@ -4,8 +4,10 @@ use super::{
     Invalid, REPLICAS_MAX, automation, container, duration, ensure, labels, list_bound, names,
     network, ports, volume,
 };
-use shoal_model::probe::{Check, Probe, ProbeKind};
-use shoal_model::resources::{GENERIC_RESOURCES_MAX, ResourceRequirements, is_generic_kind};
+use shoal_model::primitives::resources::{
+    GENERIC_RESOURCES_MAX, ResourceRequirements, is_generic_kind,
+};
+use shoal_model::spec::probe::{Check, Probe, ProbeKind};
 use shoal_model::spec::{FailureAction, Placement, RestartPolicy, UpdateConfig};
 use shoal_model::{Resources, ServiceMode, ServiceSpec, TaskSpec};
 use shoal_scheduler::constraint;
@@ -21,7 +23,7 @@ const MEMORY_BYTES_MIN: i64 = 4 << 20;
 /// Down limits of a service, in milliseconds: at most a day.
 const DOWN_LIMIT_MS_MAX: u64 = 24 * 3600 * 1000;
 
-/// The most bytes of a schedule. That is enough to list every minute and hour.
+/// The maximum number of bytes of a schedule. That is enough to list every minute and hour.
 const SCHEDULE_BYTES_MAX: usize = 512;
 
 /// Times of a probe, in milliseconds: up to a day.

@@ -170,8 +170,12 @@ fn mounts_are_checked() {
         check(&format!("{field}[1].{wrong}"), |s| {
             let [image, target, subpath] = [image, target, subpath].map(str::to_owned);
             s.task.container.mounts = vec![mount("/a", tmpfs())];
-            s.task.container.image_mounts =
-                vec![shoal_model::mount::ImageMount { image, target, read_only: true, subpath }];
+            s.task.container.image_mounts = vec![shoal_model::spec::mount::ImageMount {
+                image,
+                target,
+                read_only: true,
+                subpath,
+            }];
         });
     }
 }

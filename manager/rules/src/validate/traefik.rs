@@ -2,13 +2,13 @@
 
 use super::{Invalid, ensure};
 use shoal_model::route::RouteKey;
+use shoal_model::route::traefik::TraefikSettings;
 use shoal_model::secret::SecretKind;
-use shoal_model::traefik::TraefikSettings;
 use shoal_model::{ClusterSpec, Secret, ServiceSpec};
 use shoal_store::State;
 use shoal_traefik::{Conflict, Contested, Definitions};
 
-/// The most items of each list in the settings, and the most bytes of an item.
+/// The maximum number of items of each list in the settings, and the most bytes of an item.
 const ITEMS_MAX: usize = 64;
 const ITEM_BYTES_MAX: usize = 256;
 
@@ -92,7 +92,7 @@ pub(crate) fn traefik_file(config: &Secret) -> Result<(), Invalid> {
         |why| {
             Invalid::new(
                 "Shoal.TraefikConfigs",
-                format!("config `{name}` is no file of Traefik: {why}"),
+                format!("config `{name}` is not a Traefik configuration file: {why}"),
             )
         },
     )

@@ -30,7 +30,7 @@ const BYTES_PER_SECOND_MIN: u64 = 1 << 10;
 /// Hexadecimal digits of the id of a snapshot.
 const SNAPSHOT_DIGITS: RangeInclusive<usize> = 1..=64;
 
-/// Checks a policy by itself.
+/// Checks a policy in isolation.
 pub(crate) fn volume_policy(field: &str, policy: &VolumePolicy) -> Result<(), Invalid> {
     let VolumePolicy { backup, copies, apart: _, one_writer: _, off, snapshots } = policy;
     ensure(!off.iter().any(|part| part.is_in(policy)), &format!("{field}.Off"), || {
@@ -108,7 +108,7 @@ fn backup_policy(field: &str, policy: &BackupPolicy) -> Result<(), Invalid> {
     after.iter().try_for_each(|command| short(&format!("{field}.After"), command))
 }
 
-/// Checks the time between two checks or rehearsals.
+/// Checks the time between two checks or restore tests.
 pub(crate) fn check_period(field: &str, every: Option<Duration>) -> Result<(), Invalid> {
     ensure(every.is_none_or(|every| every.is_zero() || every >= CHECK_PERIOD_MIN), field, || {
         format!("use at least {CHECK_PERIOD_MIN:?}, or 0 for never")

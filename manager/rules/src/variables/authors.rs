@@ -2,14 +2,15 @@
 //! a deployer's value is held to that deployer's rights. Nobody reviews a value as a commit is
 //! reviewed.
 
-use crate::{Failure, access, images};
+use crate::Failure;
+use crate::access::{self, images};
 use shoal_model::IdentityId;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::DeployStack;
-use shoal_model::reference::split_tag;
+use shoal_model::image::reference::split_tag;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::stack::Item;
-use shoal_model::variables::{Filling, StackVariables, TakenVariables, VariableKey};
+use shoal_model::stack::variables::{Filling, StackVariables, TakenVariables, VariableKey};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -223,7 +224,7 @@ fn foreign_image(
         let is_known = present.iter().any(|it| repository(&it.spec.task.container.image) == name);
         let is_allowed = matches!(images::proof(state, stack, name), Ok(None));
         (!is_known && !is_allowed).then(|| {
-            format!("service `{}`: the stack has no allowance for image `{name}`", filling.service)
+            format!("service `{}`: the stack has no exception for image `{name}`", filling.service)
         })
     })
 }
@@ -250,7 +251,7 @@ fn repository(image: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::variables::TextPiece;
+    use shoal_model::stack::variables::TextPiece;
 
     #[test]
     fn a_tag_is_the_only_part_of_an_image_that_needs_no_look() {

@@ -4,10 +4,10 @@ use super::authors::Setter;
 use super::record;
 use crate::{Failure, IdSource};
 use shoal_model::cluster::Redacted;
-use shoal_model::command::StoreAction;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::VARIABLE_BYTES_MAX;
-use shoal_model::variables::{StackVariables, VariableEdit, VariableKey};
+use shoal_model::stack::variables::{StackVariables, VariableEdit, VariableKey};
+use shoal_model::store::command::StoreAction;
 use shoal_store::State;
 use std::collections::BTreeSet;
 
@@ -216,7 +216,7 @@ fn check(name: &str, value: &str) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::variables::{SecretPiece, joined};
+    use shoal_model::stack::variables::{SecretPiece, joined};
 
     #[test]
     fn a_value_that_only_a_secret_uses_goes_only_into_that_secret() {

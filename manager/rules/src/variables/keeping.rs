@@ -6,11 +6,12 @@
 use super::record;
 use shoal_model::cluster::Redacted;
 use shoal_model::secret::SecretKind;
+use shoal_model::stack::command_line;
+use shoal_model::stack::variables::{Filling, TakenVariables, TextPiece, VariableKey};
 use shoal_model::stack::{
     Content, DeploymentState, Dialect, Item, SecretData, Stack, StackVersion,
 };
-use shoal_model::variables::{Filling, TakenVariables, TextPiece, VariableKey};
-use shoal_model::{Service, ServiceSpec, command_line};
+use shoal_model::{Service, ServiceSpec};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -178,8 +179,8 @@ fn held_values<'a>(
     held
 }
 
-/// For a version that has recorded no fillings: today's, where its environment has the same text
-/// around another value.
+/// For a version that has recorded no interpolations: today's, where its environment has the same
+/// text around another value.
 fn guessed_fillings(state: &State, stack: &Stack, items: &[Item]) -> Vec<Filling> {
     let mut old = BTreeMap::new();
     for spec in items.iter().filter_map(|item| Some(&item.service()?.spec)) {
@@ -211,7 +212,7 @@ fn with_other_value(filling: &Filling, mut text: &str) -> Option<Filling> {
     Some(other)
 }
 
-/// Changes the fillings of one rollback, and remembers what became of each variable.
+/// Changes the interpolations of one rollback, and remembers what became of each variable.
 #[derive(Default)]
 struct Keeper {
     /// The variables that name images.
@@ -355,8 +356,8 @@ fn put(
         ),
         _ => return false,
     };
-    // A deployer writes the fillings, and may not set every label or option. So these only get a
-    // text that the service was allowed to have.
+    // A deployer writes the interpolations, and may not set every label or option. So these only
+    // get a text that the service was allowed to have.
     let now = now.filter(|now| **now == new.text());
     text.zip(now).map(|(text, now)| text.clone_from(now)).is_some()
 }
@@ -369,7 +370,8 @@ fn put_into_command(
     old: &Filling,
     new: &Filling,
 ) -> bool {
-    // A version does not record its dialect, so each one counts that explains the old words.
+    // A version does not record its compatibility mode, so each one counts that explains the old
+    // words.
     let mut readings = Vec::new();
     for dialect in [Dialect::Compose, Dialect::Swarm] {
         let split = |it: &Filling| command_line::split(&it.text(), dialect).map(|(all, _)| all);

@@ -1,12 +1,13 @@
-//! Reads and writes the object with a stack's variables, and finds the fillings of its versions.
+//! Reads and writes the object with a stack's variables, and finds the interpolations of its
+//! versions.
 
 use super::authors::Setter;
 use crate::{Failure, IdSource};
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::object::StoreObject as _;
 use shoal_model::rpc::ErrorCode;
+use shoal_model::stack::variables::{Filling, StackVariables, VARIABLES_BYTES_MAX};
 use shoal_model::stack::{Item, StackVersion};
-use shoal_model::variables::{Filling, StackVariables, VARIABLES_BYTES_MAX};
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::store::object::StoreObject as _;
 use shoal_model::{Meta, StackId, codec};
 use shoal_store::State;
 
@@ -48,7 +49,7 @@ pub(super) fn write(
     setter: Setter,
 ) -> Result<Option<StoreAction>, Failure> {
     if setter != Setter::Admin {
-        crate::backup_keys::check_variables(state, &draft)?;
+        crate::access::backup_keys::check_variables(state, &draft)?;
     }
     draft.deployers.retain(|key, _| draft.values.contains_key(key));
     let stored = state.variables_of(&draft.stack);
@@ -84,7 +85,7 @@ pub(super) fn check_size(stack: &str, bytes: usize) -> Result<(), Failure> {
     Err(Failure::new(ErrorCode::ResourceExhausted, text))
 }
 
-/// The fillings of a version. `None`: the version's client has not recorded them.
+/// The interpolations of a version. `None`: the version's client has not recorded them.
 pub(super) fn fillings<'a>(state: &'a State, version: &StackVersion) -> Option<Vec<&'a Filling>> {
     let items = state.parts_of(version.deployment_id).map(|part| &part.item);
     let lists: Vec<_> = items.filter_map(Item::fillings).collect();

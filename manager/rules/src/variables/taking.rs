@@ -1,16 +1,16 @@
-//! What a deployment does to the stored variables, and what it gets from them in the leader.
+//! How a deployment changes the stored variables, and which values the leader takes from them.
 
 use super::authors::{self, Chosen, Setter};
 use super::record;
 use crate::{Failure, IdSource, access};
 use shoal_model::cluster::Redacted;
-use shoal_model::command::StoreAction;
+use shoal_model::cluster::level;
 use shoal_model::control::request::DeployStack;
-use shoal_model::level;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::SecretKind;
+use shoal_model::stack::variables::{StackVariables, TakenVariables, joined};
 use shoal_model::stack::{Content, Item, SecretData};
-use shoal_model::variables::{StackVariables, TakenVariables, joined};
+use shoal_model::store::command::StoreAction;
 use shoal_store::State;
 use std::collections::BTreeSet;
 
@@ -156,7 +156,7 @@ fn check_blanks(
         if let Some((name, _)) = old.find(|(name, value)| !value.is_empty() && is_erased(name)) {
             return Err(Failure::precondition(format!(
                 "`{name}` of service `{}` has a value and would have none, because these variables \
-                 are not set: {}. Deploy once from the folder that has the `.env`, or use \
+                 are not set: {}. Deploy once from the directory that has the `.env`, or use \
                  `shoal env set -p {stack} NAME=VALUE`",
                 spec.name,
                 taken.blank.join(", ")
@@ -169,7 +169,7 @@ fn check_blanks(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::variables::VariableKey;
+    use shoal_model::stack::variables::VariableKey;
 
     const DEPLOYER: Setter = Setter::Deployer(None);
 

@@ -1,16 +1,17 @@
-//! What those who may deploy a stack learn of its variables.
+//! The view of a stack's variables that its deployers get.
 
 use super::record;
+use shoal_model::cluster::level;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::DeploymentState;
-use shoal_model::variables::{
+use shoal_model::stack::variables::{
     Filling, StackVariables, VariableKey, VariableState, VariablesView, fingerprint, joined,
 };
-use shoal_model::{Secret, codec, level};
+use shoal_model::{Secret, codec};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An answer leaves out the oldest fillings beyond this.
+/// An answer leaves out the oldest interpolations beyond this.
 const FILLINGS_BYTES_MAX: usize = 3 << 20;
 
 /// The variables of the stack with this name, which need not exist.
@@ -120,7 +121,7 @@ fn states(stored: &StackVariables, current: &[&Filling]) -> Vec<VariableState> {
 mod tests {
     use super::*;
     use shoal_model::cluster::Redacted;
-    use shoal_model::variables::TextPiece;
+    use shoal_model::stack::variables::TextPiece;
 
     #[test]
     fn a_value_that_one_service_lacks_is_pending() {

@@ -9,22 +9,23 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use shoal_model::access::allowance::Allowed;
-use shoal_model::automation::{Autoscale, Note, ReadTaskLoads, TaskLoad};
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::cluster::level;
 use shoal_model::control::Steering;
 use shoal_model::control::request::{
     ChangeAllowance, CreateNetwork, CreateService, RemoveService, SteerService, UpdateService,
 };
-use shoal_model::digest::Digest;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::network::NetworkAttachment;
-use shoal_model::reference::Reference;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
+use shoal_model::service::automation::{Autoscale, Note, ReadTaskLoads, TaskLoad};
 use shoal_model::spec::{Job, Mount, MountKind, Platform};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::sharing;
 use shoal_model::{
     ClusterSpec, IdentityId, Labels, NetworkId, NetworkSpec, NodeId, Service, ServiceId,
-    ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp, level, testing,
+    ServiceMode, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp, testing,
 };
 use shoal_store::consensus::{Consensus as _, Leadership};
 use shoal_transport::query::{Nodes, OwnNode, answer};
@@ -381,7 +382,7 @@ async fn a_tag_is_followed_but_never_to_a_digest_that_was_rolled_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_registry_that_is_down_a_strangers_image_or_another_platform_changes_nothing() {
+async fn a_registry_that_is_down_a_outsiders_image_or_another_platform_changes_nothing() {
     let mut spec = following("acme/web", 'a');
     spec.task.placement.platforms = vec![platform("x86_64"), platform("arm64")];
     type Change = fn(&mut Answers);

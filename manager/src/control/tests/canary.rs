@@ -2,13 +2,13 @@
 
 use super::{ID, World, spec, unknown};
 use crate::testing::Applied;
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::Steering;
 use shoal_model::control::request::{SteerService, UpdateService};
 use shoal_model::route::RouteSpec;
 use shoal_model::rpc::RpcError;
 use shoal_model::service::UpdateState;
 use shoal_model::spec::{Mount, MountKind, OnPartition, PortConfig, PublishMode};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{ClusterSpec, ServiceMode, ServiceSpec, testing};
 use shoal_store::consensus::Consensus as _;
 
@@ -95,7 +95,7 @@ async fn a_canary_needs_a_route_a_change_and_a_finished_update() {
     assert_refused(try_out(&world, shop(2), 101).await, "1% to 100%");
     let mut moved = shop(2);
     moved.routes[0].port = 81;
-    assert_refused(try_out(&world, moved, 10).await, "for both versions");
+    assert_refused(try_out(&world, moved, 10).await, "to both versions");
     world.update(shop(2), false).await.unwrap();
     assert_refused(try_out(&world, shop(3), 10).await, "unfinished");
 }

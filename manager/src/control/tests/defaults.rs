@@ -1,9 +1,10 @@
 //! When a service that 0.1.0 has stored takes on the defaults of a route.
 
 use super::{World, spec};
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::cluster::level;
 use shoal_model::route::RouteSpec;
-use shoal_model::{ClusterSpec, ServiceMode, ServiceSpec, level, testing};
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::{ClusterSpec, ServiceMode, ServiceSpec, testing};
 use shoal_rules::guards::services;
 use shoal_store::consensus::Consensus as _;
 use std::collections::BTreeSet;

@@ -2,13 +2,13 @@
 //! throughout.
 
 use super::{ID, World, spec};
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{ListHeldVolumes, ReviewChange, ReviewService};
 use shoal_model::control::{PlannedChange, Review};
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::route::traefik::TraefikSettings;
 use shoal_model::spec::{Mount, MountKind, OnPartition};
 use shoal_model::stack::{Content, Item, StackService};
-use shoal_model::traefik::TraefikSettings;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::status::StandbyCopy;
 use shoal_model::volume::{CopyPolicy, SlotKey, VolumePolicy};
 use shoal_model::{
@@ -163,7 +163,7 @@ async fn automatic_failover_is_warned_of() {
     };
     assert_eq!(review(&world, change(None), false).await, Review::default());
     let armed = review(&world, change(Some(Duration::from_secs(60))), false).await;
-    assert!(armed.warnings[0].contains("nobody is asked"), "{armed:?}");
+    assert!(armed.warnings[0].contains("without confirmation"), "{armed:?}");
 }
 
 /// The slot `db.1` has its volume on [`HOLDER`], and a whole copy on [`STANDBY`].

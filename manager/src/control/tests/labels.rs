@@ -1,11 +1,12 @@
 //! Traefik's labels in a cluster that has read them since 0.1.0.
 
 use super::{World, spec};
-use crate::conditions::{Inputs, Memory, derive, subjects};
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::condition::{ConditionKind, Severity};
+use shoal_model::cluster::level;
 use shoal_model::control::request::{CreateService, PlanLabelRoutes, UpdateCluster};
-use shoal_model::{ClusterSpec, ServiceId, Timestamp, level, testing};
+use shoal_model::monitoring::condition::{ConditionKind, Severity};
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::{ClusterSpec, ServiceId, Timestamp, testing};
+use shoal_rules::conditions::{Inputs, Memory, derive, subjects};
 use shoal_store::consensus::Consensus as _;
 
 #[tokio::test]

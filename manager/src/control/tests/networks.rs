@@ -2,7 +2,6 @@
 
 use super::{ID, World, spec};
 use crate::testing::Applied;
-use shoal_model::command::{Command, Object, ObjectKey, Outcome, Rejection, StoreAction};
 use shoal_model::control::request::{
     AttachContainer, CreateNetwork, CreateService, DetachContainer, ExplainService, GetNetwork,
     ListNetworks, RemoveNetwork,
@@ -13,6 +12,7 @@ use shoal_model::network::{
 };
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::spec::{PortConfig, PublishMode};
+use shoal_model::store::command::{Command, Object, ObjectKey, Outcome, Rejection, StoreAction};
 use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::{
     ClusterSpec, ContainerId, Meta, NetworkId, Node, NodeDescription, NodeId, NodeRole, NodeSpec,

@@ -1,11 +1,12 @@
 //! Where a user's rollback leads after scaling.
 
 use super::{ID, World, spec};
-use shoal_model::command::StoreAction;
+use shoal_model::cluster::level;
 use shoal_model::control::request::UpdateService;
 use shoal_model::rpc::RpcError;
 use shoal_model::service::UpdateState;
-use shoal_model::{Service, ServiceMode, ServiceSpec, level};
+use shoal_model::store::command::StoreAction;
+use shoal_model::{Service, ServiceMode, ServiceSpec};
 use shoal_rules::service::written;
 use shoal_store::consensus::Consensus as _;
 
@@ -21,7 +22,7 @@ async fn a_strict_rollback_returns_to_the_previous_version_and_keeps_the_replica
             ("v2 x3 docker", "v2 x1"),
             ("v2+x3 docker", "v1 x1"),
             ("x3 docker", "v1 x1"),
-            ("x3 back", "scaling makes no version"),
+            ("x3 back", "scaling does not create a version"),
             ("v2 x3 back back", "rolled back already"),
             ("v2 back x3 back", "rolled back already"),
             ("v2 back x3 x4 back", "rolled back already"),

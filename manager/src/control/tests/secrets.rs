@@ -4,13 +4,14 @@
 use super::rollbacks::{complete, roll_back};
 use super::{World, spec};
 use shoal_model::cluster::Redacted;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::cluster::level;
 use shoal_model::control::Steering;
 use shoal_model::control::request::{
     CreateSecret, ListSecrets, RemoveSecret, SteerService, UpdateSecret,
 };
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
-use shoal_model::{Labels, Secret, SecretId, level};
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
+use shoal_model::{Labels, Secret, SecretId};
 use shoal_store::consensus::Consensus as _;
 
 const ID: SecretId = SecretId::from_bits(9);

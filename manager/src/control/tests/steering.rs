@@ -4,10 +4,10 @@ use super::{ID, World, spec, unknown};
 use crate::testing::Applied;
 use shoal_model::control::Steering;
 use shoal_model::control::request::SteerService;
-use shoal_model::schedule::{Overlap, Schedule};
+use shoal_model::primitives::schedule::{Overlap, Schedule};
+use shoal_model::primitives::zone::Zone;
 use shoal_model::service::UpdateState;
 use shoal_model::spec::Job;
-use shoal_model::zone::Zone;
 use shoal_model::{Service, ServiceMode, ServiceSpec};
 
 #[tokio::test]

@@ -3,15 +3,16 @@
 use super::{Fixture, NODE, SERVICE, heartbeat, next, task};
 use crate::dispatcher::writer::{Report, Writer};
 use shoal_model::cluster::Trust;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
+use shoal_model::cluster::level;
+use shoal_model::messages::session::{ManagerMessage, NodeMessage, NodeVolumes};
 use shoal_model::network::{WireGuardBackend, WireGuardDescription};
-use shoal_model::resources::GenericResource;
-use shoal_model::session::{ManagerMessage, NodeMessage, NodeVolumes};
+use shoal_model::primitives::resources::GenericResource;
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::task::{ExitCause, ExitRecord, Refusal, RefusalKind};
 use shoal_model::{
     NodeDescription, NodeId, NodeState, NodeStatus, Resources, Service, TaskId, TaskState,
-    TaskStatus, Timestamp, codec, level, testing,
+    TaskStatus, Timestamp, codec, testing,
 };
 use shoal_store::consensus::Consensus;
 use shoal_transport::RpcStream;

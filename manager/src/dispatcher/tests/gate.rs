@@ -3,15 +3,15 @@
 
 use super::{Fixture, NODE, heartbeat, next};
 use crate::dispatcher::gate::Gate;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::netstate::{NetFeedMessage, NetFeedRequest};
+use shoal_model::cluster::node::{NodeDescription, NodeState};
+use shoal_model::messages::netstate::{NetFeedMessage, NetFeedRequest};
+use shoal_model::messages::session::{AssignmentChange, ManagerMessage, NodeMessage, NodeVolumes};
 use shoal_model::network::{
     AddressLease, Endpoint, Network, NetworkAttachment, NetworkSpec, Subnets, WireGuardBackend,
     WireGuardDescription,
 };
-use shoal_model::node::{NodeDescription, NodeState};
-use shoal_model::session::{AssignmentChange, ManagerMessage, NodeMessage, NodeVolumes};
 use shoal_model::spec::{EndpointMode, OnPartition};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{
     Meta, NetworkId, NodeId, NodeStatus, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSpec,
     TaskState, TaskStatus, Version, testing,
@@ -90,7 +90,7 @@ fn description(node_id: NodeId) -> NodeDescription {
             port: 51820,
             backend: WireGuardBackend::Userspace,
         }),
-        feature_level_max: shoal_model::level::FEATURE_LEVEL,
+        feature_level_max: shoal_model::cluster::level::FEATURE_LEVEL,
         ..NodeDescription::default()
     }
 }
@@ -287,7 +287,7 @@ impl Feed {
             let NetFeedMessage::Update(update) = message else {
                 continue;
             };
-            let mut state = shoal_model::netstate::NetState::default();
+            let mut state = shoal_model::messages::netstate::NetState::default();
             self.version = update.version;
             state.take(update, true);
             if let Some(endpoint) = state.endpoints.values().next() {
@@ -493,7 +493,10 @@ async fn a_new_leader_does_not_hold_a_task_that_was_replaced() {
     // Below feature level 11 the gate has to infer that from the task's neighbours.
     assert!(is_held(OnPartition::Keep, false));
     assert!(!is_held(OnPartition::Stop, false));
-    setup.fixture.propose(vec![StoreAction::RaiseFeatureLevel(shoal_model::level::V0_4)]).await;
+    setup
+        .fixture
+        .propose(vec![StoreAction::RaiseFeatureLevel(shoal_model::cluster::level::V0_4)])
+        .await;
     for on_partition in [OnPartition::Keep, OnPartition::Stop] {
         assert!(is_held(on_partition, false), "{on_partition:?}");
         assert!(!is_held(on_partition, true), "{on_partition:?}");

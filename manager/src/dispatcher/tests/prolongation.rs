@@ -1,8 +1,8 @@
 //! Heartbeats beside the session.
 
 use super::{Fixture, NODE, heartbeat, hello, next};
+use shoal_model::messages::session::{LeaseProlonged, ManagerMessage, ProlongLease};
 use shoal_model::rpc::RpcError;
-use shoal_model::session::{LeaseProlonged, ManagerMessage, ProlongLease};
 use shoal_model::{NodeState, SessionId};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -26,7 +26,7 @@ async fn a_lease_is_prolonged_only_in_the_current_session_of_a_live_node_and_wit
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_gets_no_lease_while_the_verdict_that_it_is_down_waits_for_its_commit() {
+async fn a_node_gets_no_lease_while_the_outcome_that_it_is_down_waits_for_its_commit() {
     let fixture = Fixture::new(1).await;
     let mut stream = fixture.connect(NODE);
     hello(&mut stream).await;

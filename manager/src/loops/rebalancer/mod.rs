@@ -11,7 +11,7 @@ mod search;
 pub(crate) use search::recent_failure;
 
 use search::{Finding, Mandate};
-use shoal_model::placement::Rebalance;
+use shoal_model::spec::placement::Rebalance;
 use shoal_model::{Service, ServiceId};
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_scheduler::{Cluster, Gain};
@@ -36,8 +36,8 @@ pub(super) struct Rebalancer {
     /// When a wait of the last sweep ends.
     alarm: Option<Duration>,
     sweep: Option<Sweep>,
-    /// Since when each sweep has found a move for the service. An imbalance that passes by itself
-    /// moves nothing.
+    /// Since when each sweep has found a move for the service. An imbalance that resolves on its
+    /// own moves nothing.
     uneven_since: BTreeMap<ServiceId, Duration>,
     /// In a forecast: the services that it has changed. The moves of others are no part of its
     /// plan.
@@ -199,8 +199,8 @@ impl Rebalancer {
         if left.is_zero() { found } else { Finding::Later(left) }
     }
 
-    /// Begins the best move. Requests end together, because a move of one service can make room for
-    /// another's.
+    /// Begins the best move. Requests end together, because a move of one service can free capacity
+    /// for another's.
     fn conclude(
         &mut self,
         cluster: &Cluster,

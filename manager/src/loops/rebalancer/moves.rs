@@ -1,8 +1,8 @@
 //! One move: asks the orchestrator for it, and records how it has ended.
 
 use super::search::movable;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::placement::{FailedMove, Move, Rebalance};
+use shoal_model::spec::placement::{FailedMove, Move, Rebalance};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Service, Task, TaskState, Timestamp};
 use shoal_rules::orchestrator::{ended_badly, is_current, task_for_slot};
 use shoal_rules::requests::rebalance::is_updating;

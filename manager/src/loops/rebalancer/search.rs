@@ -1,13 +1,13 @@
 //! Whether a task of a service should move, and whether it may do so yet.
 
-use shoal_model::placement::{AffinityKind, FailedMove};
+use shoal_model::spec::placement::{AffinityKind, FailedMove};
 use shoal_model::{Node, Service, Task, TaskState, Timestamp};
+use shoal_rules::data::colocation::Groups;
+use shoal_rules::data::uploaded_mounts::placement::has_written_copy;
 use shoal_rules::orchestrator::is_current;
-use shoal_rules::project_copies::placement::has_written_copy;
 use shoal_rules::requests::rebalance::is_updating;
-use shoal_rules::room;
+use shoal_rules::task::capacity;
 use shoal_rules::task::in_rotation;
-use shoal_rules::together::Groups;
 use shoal_scheduler::{Cluster, Levelling, Relation, Relief, TaskRequest, best_move};
 use shoal_store::State;
 use std::collections::BTreeSet;
@@ -78,10 +78,10 @@ pub(super) fn find(
     // a heartbeat.
     let grace = mandate.grace(service);
     let left = |node: &Node| grace.saturating_sub(now.since(node.meta.updated_at));
-    // Most services are level, and room is worked out only for the others.
-    let has_room = |node: &Node| room::fits(state, service.id, node.id);
+    // Most services are balanced, and capacity is computed only for the others.
+    let has_space = |node: &Node| capacity::fits(state, service.id, node.id);
     let best = best_move(cluster, levelling, now, |_| true)
-        .and_then(|_| best_move(cluster, levelling, now, has_room));
+        .and_then(|_| best_move(cluster, levelling, now, has_space));
     let Some(best) = best else { return Finding::Level };
     let wait = state.node(best.to).map(|node| left(node)).unwrap_or_default();
     if wait.is_zero() {
@@ -89,7 +89,7 @@ pub(super) fn find(
     }
     // A node that keeps changing holds up neither the other moves nor the end of a request.
     let is_overdue = service.rebalance.requested_at.is_some_and(|at| now.since(at) > grace * 2);
-    match best_move(cluster, levelling, now, |node| left(node).is_zero() && has_room(node)) {
+    match best_move(cluster, levelling, now, |node| left(node).is_zero() && has_space(node)) {
         Some(other) => Finding::Now(other),
         None if is_overdue => Finding::Level,
         None => Finding::Later(wait),

@@ -4,15 +4,15 @@ use super::scripts::step;
 use super::stacks::{PRUNE, deploy, service};
 use super::volume_steps::{backup_policy, find};
 use super::world::World;
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::spec::MountKind;
 use shoal_model::stack::{Content, DeployOptions};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::VolumePolicy;
 use shoal_model::volume::policy::ClusterBackupPolicy;
 use shoal_model::volume::status::Backups;
 use shoal_model::{Cluster, testing};
-use shoal_rules::volumes::changes::fail_backup;
-use shoal_rules::volumes::first_backup::has_begun_empty_unasked;
+use shoal_rules::data::volumes::changes::fail_backup;
+use shoal_rules::data::volumes::first_backup::has_begun_empty_unasked;
 use std::time::Duration;
 
 fn world(script: &str) -> World {

@@ -8,7 +8,7 @@ use shoal_model::network::NetworkAttachment;
 use shoal_model::route::RouteSpec;
 use shoal_model::service::UpdateStatus;
 use shoal_model::{ServiceMode, ServiceSpec, TaskId};
-use shoal_rules::progress;
+use shoal_rules::service::progress;
 use shoal_rules::service::{try_out, update};
 use std::collections::BTreeSet;
 
@@ -59,7 +59,7 @@ pub(super) fn counts(world: &World) -> (usize, usize) {
     (running(world, "old").len(), running(world, "new").len())
 }
 
-/// How many tasks the virtual address leads to.
+/// How many tasks the virtual IP leads to.
 fn behind_address(world: &World) -> usize {
     let view = netfeed::view(&world.state, world.node("a"));
     view.endpoints.values().filter(|endpoint| endpoint.in_rotation || endpoint.last_resort).count()

@@ -2,14 +2,14 @@
 
 use super::conditions::{self, conditions};
 use super::scripts::step;
-use crate::conditions::{Inputs, Memory, derive};
 use shoal_model::Timestamp;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::condition::{Condition, ConditionKind, Subject};
 use shoal_model::control::ServicePlan;
-use shoal_rules::judge::Alarms;
-use shoal_rules::node_loss;
+use shoal_model::monitoring::condition::{Condition, ConditionKind, Subject};
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_rules::conditions::{Inputs, Memory, derive};
+use shoal_rules::guards::node_loss;
 use shoal_rules::problems::{Problem, affected, group};
+use shoal_rules::release_analysis::Alarms;
 
 /// Two stacks with their data on node `a`.
 const SHOPS: &str = "pause b\npause c

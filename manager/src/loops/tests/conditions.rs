@@ -3,23 +3,26 @@
 use super::canary;
 use super::scripts::step;
 use super::world::World;
-use crate::conditions::{Memory, ended, replicas};
 use crate::loops::conditions::ConditionLoop;
 use crate::runner::Reconciler as _;
 use parking_lot::Mutex;
 use shoal_model::access::{Access, Grant, Role};
-use shoal_model::certificate::{Certificate, CertificateSource, Trouble};
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::condition::{Cause, Condition, ConditionKind, Involved, Severity, Subject};
-use shoal_model::ingress::Outage;
+use shoal_model::cluster::level;
+use shoal_model::ingress::certificate::{Certificate, CertificateSource, Trouble};
+use shoal_model::monitoring::condition::{
+    Cause, Condition, ConditionKind, Involved, Severity, Subject,
+};
+use shoal_model::monitoring::sentence::Sentence;
+use shoal_model::route::proxy::Outage;
 use shoal_model::route::{ForwardAuth, RouteSpec};
 use shoal_model::sentence;
-use shoal_model::sentence::Sentence;
 use shoal_model::spec::Protocol;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::task::{ExitCause, ExitRecord};
-use shoal_model::{CertificateId, Meta, RaftNodeId, ServiceMode, TaskStatus, Timestamp, level};
+use shoal_model::{CertificateId, Meta, RaftNodeId, ServiceMode, TaskStatus, Timestamp};
 use shoal_rules::access::{concerns, worded_for};
-use shoal_rules::ingress_ports::Barrier;
+use shoal_rules::conditions::{Memory, ended, replicas};
+use shoal_rules::ingress::ports::Barrier;
 use shoal_store::consensus::Member;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +35,7 @@ use std::time::Duration;
 /// none was ever stored. `skip SECONDS` jumps, `managers NODE…` names the members (with `-` before
 /// one that is silent, and `?` before one without a vote), `suspects NODE PEER…`, `oom SERVICE`,
 /// `hostname NODE NAME`, `starved NODE`, `taken NODE PORT…` for the ports that other programs use
-/// there, and `refusing HOST` for an authority that gives no certificate.
+/// there, and `refusing HOST` for a CA that gives no certificate.
 pub(super) fn check(script: &str) -> World {
     let mut world = World::new();
     let memory = Arc::new(Mutex::new(Memory::default()));
@@ -244,7 +247,7 @@ fn a_route_whose_guard_does_not_exist_is_critical() {
 fn a_new_leader_suspects_only_the_ports_of_the_nodes_that_were_reported() {
     let world = check("service web 0\nroute web\nclosed a 443 firewall\nwait 20");
     let is_reported = |name| {
-        crate::conditions::is_reported_closed(
+        shoal_rules::conditions::is_reported_closed(
             &world.state,
             world.state.node(world.node(name)).unwrap(),
         )
@@ -266,7 +269,7 @@ fn closed_ports_are_critical_only_if_no_ingress_node_is_left() {
          ! route_ports_closed:cluster:warning
          closed b 443 proxy\nwait 2
          ! route_ports_closed:cluster:critical
-         says does not run on `b`; the host's firewall keeps visitors from ports 80 and 443 of `a`
+         says does not run on `b`; the host's firewall blocks clients from ports 80 and 443 of `a`
          closed a 80 none\nclosed a 443 none\nclosed b 443 none\nwait 15\n!
          label a shoal.ingress false\nlabel b shoal.ingress false\nwait 20
          says no node is an ingress node",
@@ -579,7 +582,7 @@ fn a_database_whose_node_is_down_says_so_and_what_that_means_for_its_data() {
          kill a
          wait 30
          ! replicas_missing:db:critical node_down:a:warning
-         says has 0 of 1 replicas: node `a` is down, and has its volume `data`
+         says has 0 of 1 replicas: node `a` is down, and stores its volume `data`
          says you lose the data, because it has no backup and no standby copy",
     );
 }
@@ -600,7 +603,7 @@ fn a_drain_that_stops_a_task_with_data_is_named_as_the_cause() {
          drain a
          wait 30
          ! replicas_missing:db:critical
-         says node `a` is drained, and has its volume `data`
+         says node `a` is drained, and stores its volume `data`
          active a
          wait 10
          !",

@@ -1,20 +1,20 @@
-//! Which conditions have a cure, and when it is withheld.
+//! Which conditions have a suggested fix, and when it is withheld.
 
 use super::canary::{self, play};
 use super::conditions::check;
 use super::stack_reversals::at_canary;
 use super::world::World;
-use crate::conditions::{Cure, cure};
-use shoal_model::condition::{Condition, ConditionKind as Kind, Severity, Subject};
+use shoal_model::monitoring::condition::{Condition, ConditionKind as Kind, Severity, Subject};
 use shoal_model::{ServiceMode, Timestamp};
+use shoal_rules::conditions::{Cure, cure};
 
-/// The cure of the stored condition of this kind, which has to exist.
+/// The suggested fix of the stored condition of this kind, which has to exist.
 fn stored_cure(world: &World, kind: Kind) -> Option<Cure> {
     let condition = world.state.conditions().find(|condition| condition.kind == kind);
     cure(&world.state, condition.unwrap_or_else(|| panic!("there is no {kind}")))
 }
 
-/// The cure that a condition of this kind would have.
+/// The suggested fix that a condition of this kind would have.
 fn cure_for(world: &World, kind: Kind, subject: Subject) -> Option<Cure> {
     let condition = Condition::new(kind, (subject, ""), Severity::Warning, Timestamp(0), "", "");
     cure(&world.state, &condition)

@@ -2,10 +2,10 @@
 
 use super::replacements::play;
 use super::world::World;
-use shoal_model::command::StoreAction;
+use shoal_model::store::command::StoreAction;
 use shoal_model::task::{EXITS_KEPT_MAX, ExitCause, ExitRecord};
 use shoal_model::{TaskState, TaskStatus};
-use shoal_rules::reachability::unreachable;
+use shoal_rules::cluster::reachability::unreachable;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MESH: &str = "node a, mesh a, node b, mesh b, network n 10.1.0.0/24";

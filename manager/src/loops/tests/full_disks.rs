@@ -3,7 +3,7 @@
 use super::scripts::check;
 
 #[test]
-fn a_full_node_keeps_its_tasks_and_takes_new_ones_when_it_has_room_again() {
+fn a_full_node_keeps_its_tasks_and_takes_new_ones_when_it_has_capacity_again() {
     check(
         "node a
          node b

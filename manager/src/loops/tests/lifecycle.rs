@@ -3,12 +3,13 @@
 use super::scripts::step;
 use super::stacks::{LONG, PRUNE, deploy, service, stages};
 use super::world::World;
-use shoal_model::command::StoreAction;
-use shoal_model::lifecycle::{AnonymousVolume, Lifecycle, StartGrace};
 use shoal_model::spec::PortConfig;
+use shoal_model::spec::lifecycle::{AnonymousVolume, Lifecycle, StartGrace};
 use shoal_model::stack::Content;
+use shoal_model::store::command::StoreAction;
 use shoal_model::task::ContainerStatus;
 use shoal_model::{Availability, ContainerId, NodeId, ServiceSpec, Task, TaskState};
+use shoal_rules::guards::nodes::check_drain_keeps_databases;
 use std::time::Duration;
 
 #[test]
@@ -91,6 +92,18 @@ fn anonymous_volumes_pin_no_task() {
     world.set_availability("a", Availability::Drain);
     world.wait(LONG);
     assert_eq!(running(&world).node_id, Some(other));
+}
+
+#[test]
+fn a_drain_and_its_plan_refuse_to_start_a_database_without_its_anonymous_volume() {
+    let (mut world, task, _) = with_volume_on_the_fuller_node(|_| {});
+    let node = world.node("a");
+    assert!(check_drain_keeps_databases(&world.state, node).is_ok());
+    let mut status = Box::new(running(&world).status);
+    status.anonymous_volumes[0].target = "/var/lib/postgresql/data".to_owned();
+    world.apply(vec![StoreAction::SetTaskStatus { task_id: task.id, status }]);
+    let refusal = check_drain_keeps_databases(&world.state, node).unwrap_err().error.message;
+    assert!(refusal.contains("starts WITHOUT its data"), "{refusal}");
 }
 
 /// Returns the task that has the volume, and the other node, which is empty.

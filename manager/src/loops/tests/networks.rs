@@ -2,7 +2,7 @@
 
 use super::scripts::{check, step};
 use super::world::World;
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Service, TaskState};
 use shoal_rules::allocator;
 use std::sync::atomic::Ordering;
@@ -76,7 +76,7 @@ fn a_full_network_is_a_reason_with_numbers_and_waits_for_a_free_address() {
          service db 2 net=small
          = db.1@- db.2@- web.1@a web.2@b web.3@a
          refused db.1 network `small` (10.1.0.0/29): all 5 addresses are in use
-         refused db.2 3 by tasks and containers on 2 nodes, 2 as virtual addresses of services
+         refused db.2 3 by tasks and containers on 2 nodes, 2 as virtual IPs of services
          scale web 2
          = db.1@a db.2@- web.1@a web.2@b
          delete web

@@ -1,13 +1,13 @@
 //! One-off tasks beside the loops that look after replicas.
 
 use super::world::World;
-use shoal_model::command::StoreAction;
 use shoal_model::control::request::CreateOneOff;
-use shoal_model::one_off::{OneOffSpec, VolumeAccess};
 use shoal_model::spec::{Mount, MountKind};
+use shoal_model::store::command::StoreAction;
 use shoal_model::task::ContainerStatus;
+use shoal_model::task::one_off::{OneOffSpec, VolumeAccess};
 use shoal_model::{Availability, ContainerId, ServiceSpec, Task, TaskId, TaskState, TaskStatus};
-use shoal_rules::one_off::{WAIT_MAX, clean_up, creation};
+use shoal_rules::service::one_off::{WAIT_MAX, clean_up, creation};
 use shoal_rules::task::in_rotation;
 use std::collections::BTreeMap;
 

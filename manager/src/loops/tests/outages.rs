@@ -89,7 +89,7 @@ fn a_stranded_task_ends_as_soon_as_its_replacement_serves() {
     );
 }
 
-/// The only replica is on a silent node, and its replacement takes long to start.
+/// The only replica is on an unreachable node, and its replacement takes long to start.
 fn slow_failover() -> World {
     let mut world = World::new();
     play(&mut world, "node a\nservice web 1\nnode b");

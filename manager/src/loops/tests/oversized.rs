@@ -28,7 +28,7 @@ fn rejections(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn a_stored_service_that_expands_too_far_fails_until_its_spec_is_mended() {
+fn a_stored_service_that_expands_too_far_fails_until_its_spec_is_repaired() {
     let bomb = spec(400_000, uses(20_000), 1);
     for (spec, reason) in [
         (bomb.clone(), "expand to more than"),

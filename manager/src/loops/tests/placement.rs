@@ -6,21 +6,21 @@ use crate::context::Context;
 use crate::control::ControlApi;
 use crate::testing::{CountingIds, LocalConsensus, ManualClock};
 use proptest::prelude::*;
-use shoal_model::command::StoreAction;
+use shoal_model::cluster::level::{FEATURE_LEVEL, V0_3};
 use shoal_model::control::request::{
     ExplainService, PlanDrain, PlanNodeLoss, PlanRebalance, PlanReplacement, RebalanceServices,
     UpdateService,
 };
 use shoal_model::control::{NodeLoss, Request, Rescue, Response, ServicePlan};
-use shoal_model::level::{FEATURE_LEVEL, V0_3};
-use shoal_model::placement::{Affinity, AffinityKind, Rebalance};
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::{Method, RpcError};
-use shoal_model::session::ManagerPeer;
+use shoal_model::spec::placement::{Affinity, AffinityKind, Rebalance};
 use shoal_model::spec::{Mount, MountKind};
+use shoal_model::store::command::StoreAction;
 use shoal_model::task::ContainerStatus;
 use shoal_model::{NodeState, RaftNodeId, ServiceSpec, TaskId, TaskState, TaskStatus, Volume};
+use shoal_rules::data::volumes::changes::backup_as_of;
 use shoal_rules::task::in_rotation;
-use shoal_rules::volumes::changes::backup_as_of;
 use shoal_store::Store;
 use shoal_store::consensus::Consensus as _;
 use shoal_transport::{Connector, Expect, RpcStream, TransportError};
@@ -153,8 +153,8 @@ fn steps(plans: &[ServicePlan]) -> String {
             let [from, to] = [&task.from, &task.to].map(|it| it.as_deref().unwrap_or("-"));
             format!("{} {:?} {from}>{to}", task.name, task.step)
         });
-        let verdict = if plan.obstacle.is_some() { "stuck" } else { "fits" };
-        [format!("{verdict} {}", plan.serving_min)].into_iter().chain(tasks)
+        let outcome = if plan.obstacle.is_some() { "stuck" } else { "fits" };
+        [format!("{outcome} {}", plan.serving_min)].into_iter().chain(tasks)
     });
     lines.collect::<Vec<_>>().join(", ")
 }

@@ -1,16 +1,16 @@
-//! Tasks that write to their project files.
+//! Tasks that write to their uploaded bind mounts.
 
 use super::scripts::step;
 use super::stacks::{LONG, PRUNE, deploy, service};
 use super::world::World;
-use shoal_model::mount::ImageMount;
-use shoal_model::placement::Together;
-use shoal_model::project_files::{Written, repository};
+use shoal_model::spec::mount::ImageMount;
+use shoal_model::spec::placement::Together;
 use shoal_model::stack::{Content, Item};
+use shoal_model::storage::uploaded_mount::{Written, repository};
 use shoal_model::{Availability, NodeState};
-use shoal_rules::project_copies::report;
-use shoal_rules::project_copies::review::Review;
-use shoal_rules::project_copies::survey::{self, CopyAnswers};
+use shoal_rules::data::uploaded_mounts::report;
+use shoal_rules::data::uploaded_mounts::review::Review;
+use shoal_rules::data::uploaded_mounts::scan::{self, CopyAnswers};
 
 #[test]
 fn a_renamed_service_gets_the_copy_even_before_the_leader_has_heard_of_a_write() {
@@ -25,7 +25,7 @@ fn a_copy_is_forgotten_only_if_it_is_unused_and_its_node_finds_nothing_in_it() {
         let mut world = on_the_fuller_node(Together::Data);
         find(&mut world, "");
         scale(&mut world, 0);
-        assert!(survey::writes(&world.state, &CopyAnswers::new(), world.wall()).is_empty());
+        assert!(scan::writes(&world.state, &CopyAnswers::new(), world.wall()).is_empty());
         find(&mut world, written_on);
         assert_eq!(world.state.project_copies().count(), records);
         scale(&mut world, 1);
@@ -67,7 +67,7 @@ fn replicas_gather_at_a_written_copy_unless_they_are_spread_or_have_their_own() 
 fn new_files_wait_for_a_silent_node_unless_it_is_down() {
     let mut world = on_the_fuller_node(Together::Data);
     assert_eq!(review_in_silence(&world, "1"), Ok(0));
-    assert!(review_in_silence(&world, "2").unwrap_err().contains("does not say"));
+    assert!(review_in_silence(&world, "2").unwrap_err().contains("has not reported"));
     world.set_node_state(world.node("a"), NodeState::Down);
     assert_eq!(review_in_silence(&world, "2"), Ok(1));
 }
@@ -117,11 +117,11 @@ fn scale(world: &mut World, replicas: u64) {
 
 /// All nodes answer, and those with these letters as their names find a written file.
 fn find(world: &mut World, written_on: &str) {
-    let answers = survey::questions(&world.state, None).into_iter().map(|(id, images)| {
+    let answers = scan::questions(&world.state, None).into_iter().map(|(id, images)| {
         let written = written_on.contains(&world.state.node_name(id)).then_some(Written::File);
         (id, images.into_iter().map(|image| (image, written.clone())).collect())
     });
-    let writes = survey::writes(&world.state, &answers.collect(), world.wall());
+    let writes = scan::writes(&world.state, &answers.collect(), world.wall());
     if !writes.is_empty() {
         world.apply(writes);
     }

@@ -2,9 +2,9 @@
 
 use super::scripts::step;
 use super::world::World;
-use shoal_model::command::StoreAction;
-use shoal_model::level::{FEATURE_LEVEL, V0_3};
+use shoal_model::cluster::level::{FEATURE_LEVEL, V0_3};
 use shoal_model::service::{UpdateState, UpdateStatus};
+use shoal_model::store::command::StoreAction;
 use shoal_model::{NodeId, TaskState, Timestamp};
 use std::collections::BTreeMap;
 

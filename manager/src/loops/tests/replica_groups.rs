@@ -3,12 +3,12 @@
 use super::replacements::play;
 use super::stacks;
 use super::world::World;
-use shoal_model::command::StoreAction;
-use shoal_model::level::{FEATURE_LEVEL, V0_3};
-use shoal_model::replica_group::Membership;
+use shoal_model::cluster::level::{FEATURE_LEVEL, V0_3};
+use shoal_model::spec::replica_group::Membership;
 use shoal_model::stack::{Content, Item};
+use shoal_model::store::command::StoreAction;
 use shoal_model::{Task, TaskState, TaskStatus};
-use shoal_rules::group_waits;
+use shoal_rules::orchestrator::group_waits;
 use shoal_rules::task::in_rotation;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -4,8 +4,8 @@ use super::scripts::step;
 use super::world::World;
 use shoal_model::control::Phase;
 use shoal_model::route::RouteSpec;
-use shoal_model::route_defaults::Defaults;
-use shoal_rules::progress;
+use shoal_model::spec::route_defaults::Defaults;
+use shoal_rules::service::progress;
 
 fn play(world: &mut World, lines: &str) {
     for line in lines.split(", ") {
@@ -36,7 +36,7 @@ fn the_old_task_stays_until_the_new_one_has_outlived_its_window() {
 }
 
 #[test]
-fn without_room_for_two_the_old_task_stops_first() {
+fn without_capacity_for_two_the_old_task_stops_first() {
     let mut world = site("per-node=1");
     play(&mut world, "scale web 1, update web, wait 6, containers 1, state web completed");
 }

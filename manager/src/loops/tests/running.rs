@@ -6,8 +6,8 @@ use crate::loops::run_while_leading;
 use crate::runner;
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_model::command::{Command, Object, Outcome, StoreAction};
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::store::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::{
     Node, NodeDescription, NodeId, RaftNodeId, Resources, Service, ServiceId, ServiceMode,
     ServiceSpec, TaskState, Timestamp, Version, testing,
@@ -189,12 +189,12 @@ fn context(consensus: &Arc<Alone>, cancel: &CancellationToken) -> Context {
         volume_feeds: crate::volume_feeds::VolumeFeeds::default(),
         lost_quorum: Default::default(),
         is_reached: Default::default(),
-        judgements: Default::default(),
+        analysis_results: Default::default(),
         lost_images: Default::default(),
         ingress: Default::default(),
         lookups: Default::default(),
         providers: crate::dns_providers::Providers::default(),
-        budgets: crate::claims::Budgets::default(),
+        budgets: crate::write_budget::Budgets::default(),
         turns: Arc::default(),
         writer_turn: Arc::default(),
         cancel: cancel.clone(),

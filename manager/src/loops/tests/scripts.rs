@@ -2,15 +2,17 @@
 
 use super::volume_steps::{copy_policy, mount, volume_step};
 use super::world::{Host, World};
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::network::NetworkAttachment;
-use shoal_model::schedule::{Overlap, Schedule};
+use shoal_model::primitives::schedule::{Overlap, Schedule};
+use shoal_model::primitives::zone::Zone;
 use shoal_model::service::UpdateStatus;
+use shoal_model::spec::replica_group::Membership;
 use shoal_model::spec::{
     FailureAction, Healthcheck, Job, OnPartition, PortConfig, PublishMode, RestartCondition,
     UpdateOrder,
 };
 use shoal_model::volume::VolumePolicy;
-use shoal_model::zone::Zone;
 use shoal_model::{Availability, NodeState, ServiceMode, ServiceSpec, TaskState, Timestamp};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -204,7 +206,7 @@ pub(super) fn service(name: &str, mode: &str, options: &[&str]) -> ServiceSpec {
     };
     spec.update.monitor_ns = 1;
     if let Some(stack) = options.iter().find_map(|option| option.strip_prefix("stack=")) {
-        spec.labels.insert(shoal_model::netstate::STACK_LABEL.to_owned(), stack.to_owned());
+        spec.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
     }
     set(&mut spec, options);
     spec
@@ -251,7 +253,7 @@ fn set(spec: &mut ServiceSpec, options: &[&str]) {
                 spec.has_rollback = true;
                 spec.rollback.delay_ns = number(seconds) * 1_000_000_000;
             }
-            ("ungrouped", _) => spec.replica_group = shoal_model::replica_group::Membership::Off,
+            ("ungrouped", _) => spec.replica_group = Membership::Off,
             ("run", word) => spec.task.container.args = vec![word.to_owned()],
             ("checked", _) => {
                 let test = vec!["CMD".to_owned(), "true".to_owned()];

@@ -3,20 +3,21 @@
 use super::stacks::{LONG, PRUNE, deploy, service, shop, stages, web};
 use super::world::World;
 use shoal_model::cluster::Redacted;
-use shoal_model::command::StoreAction;
-use shoal_model::history::Rollout;
-use shoal_model::mount::MountOptions;
 use shoal_model::network::NetworkAttachment;
 use shoal_model::route::RouteSpec;
 use shoal_model::service::UpdateStatus;
+use shoal_model::service::history::Rollout;
+use shoal_model::spec::mount::MountOptions;
 use shoal_model::spec::{FailureAction, Job, Mount, MountKind, RestartCondition};
 use shoal_model::stack::{CanaryStage, Content, DeployOptions, Item};
+use shoal_model::store::command::StoreAction;
 use shoal_model::task::{ExitCause, ExitRecord};
 use shoal_model::{ServiceSpec, TaskState};
 use shoal_rules::deployment::order::Order;
+use shoal_rules::orchestrator::rollback;
 use shoal_rules::requests::stack::abort;
+use shoal_rules::service::secret;
 use shoal_rules::service::{pinned, update};
-use shoal_rules::{rollback, secret};
 use std::time::Duration;
 
 const CANARY: DeployOptions = DeployOptions { canary: Some(50), ..PRUNE };
@@ -310,7 +311,7 @@ fn set_version(world: &mut World, name: &str, version: &str) {
     world.apply(update(&world.state, &stored, spec, false, world.wall()).unwrap());
 }
 
-/// The service `web`, which rolls back by itself.
+/// The service `web`, which rolls back automatically.
 fn site(version: &str, needs: &[&str]) -> Item {
     edited(service("web", version, needs), |spec| {
         spec.update.failure_action = FailureAction::Rollback

@@ -7,22 +7,23 @@ use crate::loops::forecast::Forecast;
 use crate::runner::Reconciler as _;
 use crate::testing::CountingIds;
 use shoal_model::cluster::Redacted;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::Deployed;
 use shoal_model::control::request::DeployStack;
-use shoal_model::mount::MountOptions;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
+use shoal_model::spec::mount::MountOptions;
 use shoal_model::spec::{Job, Mount, MountKind, RestartCondition};
 use shoal_model::stack::{
     Condition, Content, Dependency, DeployOptions, DeploymentState, Item, SecretData, StackPart,
     StackSecret, StackService,
 };
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{DeploymentId, Labels, Meta, SecretId, ServiceSpec, TaskState};
 use shoal_rules::deployment::steps::Steps;
 use shoal_rules::requests::stack::EXPIRY;
 use shoal_rules::requests::stack_commit::{next_stack, trial};
-use shoal_rules::{Failure, Moment, preview};
+use shoal_rules::validate::preview;
+use shoal_rules::{Failure, Moment};
 use std::sync::Arc;
 use std::time::Duration;
 

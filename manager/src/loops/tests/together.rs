@@ -3,14 +3,14 @@
 use super::scripts;
 use super::stacks::{self, PRUNE};
 use super::world::World;
-use shoal_model::automation::Autoscale;
 use shoal_model::control::request::UpdateService;
-use shoal_model::placement::Together;
+use shoal_model::service::automation::Autoscale;
+use shoal_model::spec::placement::Together;
 use shoal_model::stack::{Content, Item};
 use shoal_model::volume::Protection;
 use shoal_model::{ServiceMode, ServiceSpec};
+use shoal_rules::data::volumes::restore_target::check_company;
 use shoal_rules::requests;
-use shoal_rules::volumes::restore_target::check_company;
 
 #[test]
 fn replicas_get_one_volume_also_when_they_are_added_later() {
@@ -41,7 +41,7 @@ fn the_first_task_goes_where_the_members_that_come_later_fit_too() {
 }
 
 #[test]
-fn no_other_task_takes_the_room_of_a_member_that_comes_later() {
+fn no_other_task_takes_the_capacity_of_a_member_that_comes_later() {
     let mut world = cluster();
     run(&mut world, "drain c; service z 3 constraint=node.hostname==b");
     deploy(&mut world, "m 1 volume=vx; n 1 cpus=5 after=m; o 1 volume=vx cpus=5 after=n").unwrap();
@@ -58,13 +58,13 @@ fn a_contradiction_is_refused() {
         (
             "",
             "m 1 volume=vx constraint=node.hostname==a; n 1 volume=vx constraint=node.hostname==b",
-            "no node can take all",
+            "no node can run them all",
         ),
         (apart, "m 1 volume=vx; n 1 volume=vx volume=vy many", "`shoal volume move vy a`"),
         (
             apart,
             "m 1 volume=vx; o 1 volume=vx many constraint=node.hostname==b",
-            "node of their data",
+            "node that stores their data",
         ),
         ("m 2 volume=vx off", "m 2 volume=vx many", "each have a volume `vx`"),
     ] {
@@ -74,7 +74,7 @@ fn a_contradiction_is_refused() {
 }
 
 #[test]
-fn a_group_that_has_lost_its_node_can_be_mended_one_service_at_a_time() {
+fn a_group_that_has_lost_its_node_can_be_repaired_one_service_at_a_time() {
     let mut world = cluster();
     let bound = "volume=vx constraint=node.labels.db==yes";
     run(&mut world, "label a db yes");
@@ -99,7 +99,7 @@ fn scaling_meets_the_rules_of_a_deployment() {
     };
     for (options, change, expected) in [
         ("", scale, "`x-one-writer: false`"),
-        ("", autoscale, "or scale by hand"),
+        ("", autoscale, "or scale manually"),
         ("many port=80", scale, "need its port 80"),
         ("many cpus=5", scale, "reserve more CPU"),
         ("many cpus=4", scale, "accepted"),
@@ -126,7 +126,7 @@ fn scaling_meets_the_rules_of_a_deployment() {
 const ONE_NODE: &str = "m 1 volume=vx cpus=2 whole; n 1 volume=vy cpus=2 whole; o 1 cpus=2 whole";
 
 #[test]
-fn a_move_takes_the_whole_group_to_a_node_with_room_for_all() {
+fn a_move_takes_the_whole_group_to_a_node_with_capacity_for_all() {
     let mut world = deployed(ONE_NODE);
     run(&mut world, "service z 1 cpus=3; no move vx b : reserve more CPU");
     run(&mut world, "move vx; wait 10; = m.1@c n.1@c o.1@c z.1@b");

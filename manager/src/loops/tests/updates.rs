@@ -1,11 +1,11 @@
-//! Updates to bad versions, and updates without room.
+//! Updates to bad versions, and updates without capacity.
 
 use super::scripts::{check, step};
 use super::world::World;
 use shoal_model::TaskStatus;
-use shoal_model::command::StoreAction;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::NodeNetwork;
+use shoal_model::store::command::StoreAction;
 use std::time::Duration;
 
 /// Every combination of order, parallelism, failure action and shortage, as `service` lines for
@@ -166,7 +166,7 @@ fn a_version_that_fits_nowhere_stops_nothing() {
 }
 
 #[test]
-fn room_freed_for_a_successor_goes_to_that_successor() {
+fn capacity_freed_for_a_successor_goes_to_that_successor() {
     check(
         "node a
          service other 0 cpus=5
@@ -192,7 +192,7 @@ fn start_first_at_the_limit_per_node_waits_until_the_old_task_has_stopped() {
 }
 
 #[test]
-fn start_first_waits_for_room_that_is_about_to_be_free() {
+fn start_first_waits_for_capacity_that_is_about_to_be_free() {
     check(
         "node a
          service web 2 start-first per-node=3 parallel=2 monitor=2

@@ -4,14 +4,14 @@
 //! row. A host takes one step with each tick, which lets faults fall between any two steps.
 
 use super::world::{Host, World};
-use crate::claims::volume_reports;
-use shoal_model::error::ReportedError;
-use shoal_model::volume::checks::{CheckVerdict, Share};
+use shoal_model::primitives::error::ReportedError;
+use shoal_model::volume::checks::{CheckOutcome, Share};
 use shoal_model::volume::feed::{Held, Progress, VolumeReport};
 use shoal_model::volume::status::MadeBackup;
 use shoal_model::volume::{DataSource, Fate, Layout, Operation, Step};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId};
-use shoal_rules::volumes::orders::orders;
+use shoal_rules::cluster::claims::volume_reports;
+use shoal_rules::data::volumes::orders::orders;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +58,7 @@ impl World {
         let state = self.state.clone();
         for task in self.containers.keys().filter_map(|id| state.task(*id)) {
             for (used, volume) in task.volumes.iter().zip(state.volumes_of(task)) {
-                assert_eq!(task.node_id, Some(volume.node_id), "a former holder writes");
+                assert_eq!(task.node_id, Some(volume.node_id), "a former primary node writes");
                 self.volume_agents.write(volume, used.must_exist);
             }
         }
@@ -142,7 +142,7 @@ impl World {
             copy_epoch: None,
             copy_problem: None,
             operation: progress,
-            rehearsal: None,
+            restore_test: None,
             former,
             copy_snapshots,
             shortage: None,
@@ -155,7 +155,7 @@ impl World {
         }
     }
 
-    /// The data of the present epoch, if its holder can send it.
+    /// The data of the present epoch, if its primary node can send it.
     fn row_on_holder(&self, volume: &Volume) -> Option<u64> {
         let live = self.volume_agents.disks.get(&(volume.node_id, volume.id))?.live?;
         (live.0 == volume.epoch && self.works(volume.node_id)).then_some(live.1)
@@ -216,7 +216,7 @@ impl World {
                 }),
             )
         });
-        let sound = CheckVerdict { share: Share::after(None, 1), damage: None, inventory: None };
+        let sound = CheckOutcome { share: Share::after(None, 1), damage: None, inventory: None };
         let check = volume.status.backups.checks.wanted.map(|id| (id, Ok(sound)));
         let mut running = self
             .state
@@ -245,7 +245,7 @@ fn snapshot_id(at: Timestamp) -> u128 {
 }
 
 impl VolumeAgents {
-    /// The epochs of all data on all hosts, in use or set aside.
+    /// The epochs of all data on all hosts, in use or retained.
     pub(super) fn epochs(&self) -> Vec<u64> {
         let of_disk = |disk: &Disk| {
             Vec::from_iter(disk.aside.iter().copied().chain(disk.live.map(|(epoch, _)| epoch)))

@@ -1,6 +1,6 @@
 //! Random commands, faults and new leaders. The world checks after each entry that a slot has one
-//! writer and that the store's invariants hold, and with each tick that only the holder writes, and
-//! only to the newest data of the present epoch.
+//! writer and that the store's invariants hold, and with each tick that only the primary node
+//! writes, and only to the newest data of the present epoch.
 
 use super::scripts::step;
 use super::volume_steps::{command, find, show};
@@ -16,7 +16,7 @@ const SEEDS: u64 = 24;
 const STEPS_PER_SEED: usize = 60;
 const NODES: [&str; 3] = ["a", "b", "c"];
 
-/// `H` stands for the holder, `T` for the target or else any node, `N` for any node.
+/// `H` stands for the primary node, `T` for the target or else any node, `N` for any node.
 const STEPS: [&str; 24] = [
     "move data N",
     "move data N",
@@ -99,7 +99,7 @@ fn simulate(seed: u64, seen: &mut BTreeSet<&'static str>) {
     let Volume { status, .. } = find(&world, "data");
     assert!(status.operation.is_none() && status.is_failover_armed, "{status:?}");
     assert!(status.copies.iter().filter(|it| it.as_of.is_some()).count() == 2, "{status:?}");
-    assert!(status.former.iter().all(|it| it.aside_as.is_some()), "{status:?}");
+    assert!(status.former.iter().all(|it| it.retained_as.is_some()), "{status:?}");
 }
 
 fn choose(world: &World, volume: &Volume, random: &mut StdRng) -> String {

@@ -1,11 +1,11 @@
-//! The volumes that a task writes together fail over as of one instant, or not at all.
+//! The volumes that a task writes together fail over to copies of the same instant, or not at all.
 
 use super::scripts::{check, step};
 use super::world::World;
 use shoal_model::RaftNodeId;
-use shoal_model::command::StoreAction;
-use shoal_model::node::ManagerStatus;
-use shoal_rules::volumes::failover;
+use shoal_model::cluster::node::ManagerStatus;
+use shoal_model::store::command::StoreAction;
+use shoal_rules::data::volumes::failover;
 
 const DATABASE: &str = "node a\nnode b\nnode c\nbtrfs a\nbtrfs b\nbtrfs c\nservice db 1 volume=data volume=wal\nwait 1";
 
@@ -58,11 +58,11 @@ fn without_a_common_instant_only_force_fails_over() {
          wait 8
          stalled wal
          wait 6
-         armed data are not of one instant
+         armed data are not from the same instant
          kill a
          wait 60
          containers 0
-         no failover data : `--force` goes on all the same
+         no failover data : `--force` continues anyway
          failover data force
          wait 2
          = db.1@b",
@@ -170,7 +170,7 @@ fn a_volume_on_the_only_manager_is_not_armed() {
     let manager =
         Some(ManagerStatus { raft_id: RaftNodeId(1), addr: "10.0.0.1:1".parse().unwrap() });
     world.apply(vec![
-        StoreAction::Update(shoal_model::command::Object::Cluster(Box::new(cluster))),
+        StoreAction::Update(shoal_model::store::command::Object::Cluster(Box::new(cluster))),
         StoreAction::SetNodeRole {
             node_id: world.node("a"),
             role: shoal_model::NodeRole::Manager,

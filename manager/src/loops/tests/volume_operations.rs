@@ -5,8 +5,8 @@ use super::scripts::{check, step};
 use super::world::World;
 use shoal_model::TaskId;
 use shoal_model::control::Rescue;
+use shoal_rules::data::volumes::stranded;
 use shoal_rules::guards::replacement;
-use shoal_rules::volumes::stranded;
 use std::time::Duration;
 
 const DATABASE: &str =
@@ -88,7 +88,7 @@ fn a_move_is_refused_where_the_task_could_not_run() {
          wait 4
          no move data c : shoal volume reset data --node-is-off
          no reset data unsure : `--node-is-off`
-         no failover data : it has no whole copy",
+         no failover data : it has no complete standby copy",
     );
 }
 
@@ -138,7 +138,7 @@ fn a_switch_that_never_ends_gives_way_and_the_volume_stays_closed_if_that_fails(
          volume data = b/2 Activating -a:KeepUntilRun?
          kill b
          wait 4
-         no cancel data : can't be taken back
+         no cancel data : can't be cancelled
          refused db.1 node `b` has not finished the move
          broken c
          reset data c
@@ -264,9 +264,9 @@ fn the_replacement_of_a_machine_takes_a_damaged_copy_only_by_force() {
     assert_eq!(plan_after("damaged c\nwait 1"), ("b".to_owned(), None));
     assert_eq!(plan_after("sound c\ndamaged b\nwait 1"), ("c".to_owned(), None));
     let refusal = plan_after("kill c\nwait 5").1.unwrap();
-    assert!(refusal.contains("is damaged; node `c` has a sound copy"), "{refusal}");
+    assert!(refusal.contains("is damaged; node `c` has an intact copy"), "{refusal}");
     let refusal = plan_after("heal c\ndamaged c\nwait 5").1.unwrap();
-    assert!(refusal.contains("is damaged; only node `a` has sound data"), "{refusal}");
+    assert!(refusal.contains("is damaged; only node `a` has intact data"), "{refusal}");
     let (_, loss) =
         world.state.tasks().find_map(|task| stranded::describe(&world.state, task)).unwrap();
     assert!(loss.to_string().ends_with("a damaged standby copy"), "{loss}");

@@ -2,22 +2,23 @@
 
 use super::world::World;
 use shoal_model::cluster::Redacted;
-use shoal_model::command::StoreAction;
 use shoal_model::control::request::{
     BackUpVolume, CreateSecret, ReplaceVolumeData, RestoreNewVolume, UpdateVolume,
 };
-use shoal_model::schedule::{Overlap, Schedule};
+use shoal_model::primitives::schedule::{Overlap, Schedule};
+use shoal_model::primitives::zone::Zone;
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
 use shoal_model::spec::{Mount, MountKind};
+use shoal_model::store::command::StoreAction;
 use shoal_model::volume::status::BackupChoice;
 use shoal_model::volume::{
     BackupPolicy, BtrfsSupport, CopyPolicy, DataSource, Repository, Retention, VolumePolicy,
 };
-use shoal_model::zone::Zone;
 use shoal_model::{Labels, OperationId, SecretId, Volume, VolumeId};
+use shoal_rules::data::volumes::failover;
 use shoal_rules::requests::{volume, volume_data};
-use shoal_rules::volumes::failover;
-use shoal_rules::{Failure, IdSource as _, secret};
+use shoal_rules::service::secret;
+use shoal_rules::{Failure, IdSource as _};
 use std::time::Duration;
 
 /// `btrfs NODE`, `slow|quick|broken|mended|damaged|sound|ahead NODE`, `volume NAME = STATE`,
@@ -42,11 +43,11 @@ pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool
         ["stalled", name] => drop(world.volume_agents.stalled.insert(find(world, name).id)),
         ["armed", name, text @ ..] => {
             let volume = find(world, name);
-            let verdict = failover::automatic(&world.state, &volume, world.wall()).err();
-            let verdict = verdict.map(|err| err.to_string());
+            let outcome = failover::automatic(&world.state, &volume, world.wall()).err();
+            let outcome = outcome.map(|err| err.to_string());
             assert!(
-                verdict.as_deref().unwrap_or("yes").contains(&text.join(" ")),
-                "{line}: {verdict:?}"
+                outcome.as_deref().unwrap_or("yes").contains(&text.join(" ")),
+                "{line}: {outcome:?}"
             );
         }
         ["instant", one, other] => {
@@ -82,10 +83,10 @@ pub(super) fn volume_step(world: &mut World, words: &[&str], line: &str) -> bool
     true
 }
 
-/// `move|failover|restore|reset NAME [NODE]`, with the word that a silent holder is off unless NODE
-/// is `unsure`, and perhaps `force`; `cancel NAME`; `apart NAME`; `acknowledge NAME`;
-/// `copies NAME N [FAILOVER_SECONDS]`; `secret`; `schedule NAME SECONDS`; `backup NAME`;
-/// `restore-new NAME NODE`.
+/// `move|failover|restore|reset NAME [NODE]`, with the confirmation that an unreachable primary
+/// node is off unless NODE is `unsure`, and perhaps `force`; `cancel NAME`; `apart NAME`;
+/// `acknowledge NAME`; `copies NAME N [FAILOVER_SECONDS]`; `secret`; `schedule NAME SECONDS`;
+/// `backup NAME`; `restore-new NAME NODE`.
 pub(super) fn command(world: &World, words: &[&str]) -> Option<Result<Vec<StoreAction>, Failure>> {
     let state = &world.state;
     let now = world.wall();
@@ -177,8 +178,8 @@ pub(super) fn find(world: &World, text: &str) -> Volume {
     )
 }
 
-/// Holder and epoch, the step, `+NODE` for a copy and `-NODE:FATE` for former data, each with `?`
-/// while unfinished.
+/// Primary node and epoch, the step, `+NODE` for a copy and `-NODE:FATE` for former data, each with
+/// `?` while unfinished.
 pub(super) fn show(world: &World, name: &str) -> String {
     let Volume { node_id, epoch, status, .. } = find(world, name);
     let node = |id| world.state.node_name(id);
@@ -193,7 +194,7 @@ pub(super) fn show(world: &World, name: &str) -> String {
     );
     let former = status.former.iter();
     words.extend(former.map(|former| {
-        format!("-{}:{:?}{}", node(former.node_id), former.fate, open(former.aside_as.is_some()))
+        format!("-{}:{:?}{}", node(former.node_id), former.fate, open(former.retained_as.is_some()))
     }));
     words.extend(status.is_failover_armed.then(|| "armed".to_owned()));
     words.join(" ")

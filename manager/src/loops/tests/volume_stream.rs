@@ -3,8 +3,8 @@
 use crate::context::Context;
 use crate::loops::volume_stream::serve;
 use crate::testing::{CountingIds, LocalConsensus, ManualClock};
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::rpc::{ErrorCode, RpcError};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::feed::{Held, Progress, VolumeOrders, VolumeReport};
 use shoal_model::volume::{DataSource, Step};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume, VolumeId, testing};
@@ -88,7 +88,7 @@ async fn leader() -> Context {
     let consensus = Arc::new(LocalConsensus::new(store.clone(), clock.clone()));
     let mut volume =
         Volume { materialized: true, ..Volume::new(VOLUME, "data".to_owned(), HOLDER) };
-    volume.status.operation = Some(shoal_rules::volumes::changes::operation(
+    volume.status.operation = Some(shoal_rules::data::volumes::changes::operation(
         MOVE,
         DataSource::Holder,
         TARGET,
@@ -141,7 +141,7 @@ fn report(size_bytes: u64) -> VolumeReport {
         operation: None,
         former: Vec::new(),
         copy_snapshots: Vec::new(),
-        rehearsal: None,
+        restore_test: None,
         shortage: None,
         missing_bind: None,
         is_copy_damaged: false,

@@ -2,7 +2,7 @@
 //! really are.
 
 use super::volume_agents::VolumeAgents;
-use crate::judgements::Judgements;
+use crate::analysis_results::AnalysisResults;
 use crate::loops::allocator::AllocatorLoop;
 use crate::loops::conditions::ConditionLoop;
 use crate::loops::deployer::Deployer;
@@ -13,16 +13,16 @@ use crate::loops::scheduler::SchedulerLoop;
 use crate::loops::volumes::VolumeLoop;
 use crate::runner::Reconciler;
 use shoal_model::codec;
-use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
-use shoal_model::condition::ConditionKind;
 use shoal_model::control::request::UpdateNode;
+use shoal_model::monitoring::condition::ConditionKind;
 use shoal_model::network::{
     Attachment, IpamConfig, NetworkAttachment, NetworkSpec, WireGuardBackend, WireGuardDescription,
 };
-use shoal_model::proof::Proof;
+use shoal_model::primitives::time::ClockWatch;
 use shoal_model::service::UpdateStatus;
 use shoal_model::spec::OnPartition;
-use shoal_model::time::ClockWatch;
+use shoal_model::store::command::{Command, Object, ObjectKey, Outcome, StoreAction};
+use shoal_model::task::proof::Proof;
 use shoal_model::{
     Availability, Cluster, ClusterSpec, ContainerId, Meta, Network, NetworkId, Node,
     NodeDescription, NodeId, NodeSpec, NodeState, NodeStatus, Resources, Service, ServiceId,
@@ -106,7 +106,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new() -> Self {
-        Self::at_level(shoal_model::level::FEATURE_LEVEL)
+        Self::at_level(shoal_model::cluster::level::FEATURE_LEVEL)
     }
 
     pub(super) fn at_level(feature_level: u32) -> Self {
@@ -153,7 +153,7 @@ impl World {
     pub(super) fn apply(&mut self, actions: Vec<StoreAction>) {
         let mut command = Command { time: self.wall(), author: None, actions };
         let agreed = self.state.feature_level();
-        if self.state.cluster().is_some() && agreed < shoal_model::level::FEATURE_LEVEL {
+        if self.state.cluster().is_some() && agreed < shoal_model::cluster::level::FEATURE_LEVEL {
             // As in Raft's log, the entry loses the fields of higher levels.
             command = codec::decode(&codec::encode_at(agreed, &command).unwrap()).unwrap();
         }
@@ -201,9 +201,9 @@ impl World {
         self.volumes.reset(&self.state);
     }
 
-    /// From now on, releases wait for these verdicts.
-    pub(super) fn follow(&mut self, judgements: &Judgements) {
-        self.orchestrator = Orchestrator::following(judgements);
+    /// From now on, releases wait for these analysis results.
+    pub(super) fn follow(&mut self, analysis_results: &AnalysisResults) {
+        self.orchestrator = Orchestrator::following(analysis_results);
     }
 
     /// Lets loops and agents act until nothing changes.
@@ -348,7 +348,7 @@ impl World {
         }
     }
 
-    /// The live task of that name ends by itself.
+    /// The live task of that name exits on its own.
     pub(super) fn report_end(&mut self, name: &str, state: TaskState) {
         let task = self
             .state
@@ -361,7 +361,8 @@ impl World {
         self.apply(vec![report]);
     }
 
-    /// Lets time pass in small steps; leases end and silent nodes are declared down on the way.
+    /// Lets time pass in small steps; leases end and unreachable nodes are declared down on the
+    /// way.
     pub(super) fn wait(&mut self, time: Duration) {
         let step = Duration::from_millis(250);
         let end = self.now + time;
@@ -526,7 +527,7 @@ impl World {
     }
 
     pub(super) fn set_disk_full(&mut self, name: &str, is_full: bool) {
-        let shortage = is_full.then_some(shoal_model::node::DiskShortage::Space);
+        let shortage = is_full.then_some(shoal_model::cluster::node::DiskShortage::Space);
         self.change_node(name, |node| node.description.as_mut().unwrap().disk_shortage = shortage);
     }
 

@@ -3,18 +3,20 @@
 //! group for a backup with the same id.
 
 use super::inputs::Inputs;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::error::ReportedError;
+use shoal_model::cluster::level;
+use shoal_model::primitives::error::ReportedError;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::status::{BackupRecord, Backups, MadeBackup};
 use shoal_model::volume::{BackupPolicy, DataSource, Repository};
-use shoal_model::{Cluster, OperationId, Timestamp, Volume, level};
+use shoal_model::{Cluster, OperationId, Timestamp, Volume};
 use shoal_rules::Pass;
-use shoal_rules::volumes::changes::{backed_up_with, fail_backup, update};
-use shoal_rules::volumes::{commands, first_backup, schedule};
+use shoal_rules::data::volumes::changes::{backed_up_with, fail_backup, update};
+use shoal_rules::data::volumes::{commands, first_backup, schedule};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A holder that is down may be making the backup all the same, so it is waited for this long.
+/// A primary node that is down may be making the backup all the same, so it is waited for this
+/// long.
 const HOLDER_GRACE: Duration = Duration::from_secs(60);
 
 /// Restored data is backed up after this time, in which a wrong restore can be undone without
@@ -107,8 +109,8 @@ fn want(inputs: &Inputs<'_>, volume: &mut Volume, id: OperationId) {
 /// A job that a node has reported to be over, and how it has ended.
 type Ended<T> = (OperationId, Result<T, ReportedError>);
 
-/// The end of the holder's job `id` in the repository: what the holder has `reported`, or why it
-/// never will.
+/// The end of the primary node's job `id` in the repository: what the primary node has `reported`,
+/// or why it never will.
 pub(super) fn outcome<T: Clone>(
     inputs: &Inputs<'_>,
     volume: &Volume,
@@ -136,7 +138,7 @@ pub(super) fn outcome<T: Clone>(
     None
 }
 
-/// Whether the holder can work on the volume's backups now.
+/// Whether the primary node can work on the volume's backups now.
 pub(super) fn is_possible(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     volume.materialized
         && !volume.is_closed()
@@ -152,10 +154,10 @@ fn record(
     mut made: MadeBackup,
 ) {
     if made.lacks_earlier {
-        // The earlier backup that a rehearsal has proved is out of reach, so that proof no longer
-        // counts.
-        volume.status.rehearsals.last_success = None;
-        volume.status.rehearsals.since = None;
+        // The earlier backup that a restore test has verified is out of reach, so that proof no
+        // longer counts.
+        volume.status.restore_tests.last_success = None;
+        volume.status.restore_tests.since = None;
     }
     if made.namesake.is_some() && first_backup::has_begun_empty_unasked(inputs.state, volume) {
         volume.status.backups.overlooked = made.namesake;
@@ -221,8 +223,8 @@ fn time_after_restore(volume: &Volume) -> Option<Timestamp> {
     (is_untried && !is_reset).then(|| replaced_at.plus(RESTORED_WAIT))
 }
 
-/// When the volume has settled enough for its first backup. `None` until the holder has reported to
-/// this leader, because it may have a database that is still starting.
+/// When the volume has settled enough for its first backup. `None` until the primary node has
+/// reported to this leader, because it may have a database that is still starting.
 fn settled_at(inputs: &Inputs<'_>, volume: &Volume) -> Option<Timestamp> {
     first_backup::settled_at(inputs.state, volume, inputs.held(volume)?.listening)
 }

@@ -1,24 +1,25 @@
-//! When a repository is checked. Of the volumes that are backed up to it, one has its holder run
-//! the check, and the others copy the verdict.
+//! When a repository is checked. Of the volumes that are backed up to it, one has its primary node
+//! run the check, and the others copy the result.
 
 use super::backups::{is_possible, outcome};
 use super::inputs::Inputs;
+use shoal_model::cluster::level;
 use shoal_model::volume::checks::{BootCheck, CheckRecord, Checks};
 use shoal_model::volume::place::{RepositoryLocation, is_same_place};
-use shoal_model::{OperationId, Timestamp, Volume, level};
+use shoal_model::{OperationId, Timestamp, Volume};
 use shoal_rules::Pass;
 use shoal_store::State;
 use std::time::Duration;
 
-/// How often a volume looks for the verdict of a check that another volume runs.
+/// How often a volume looks for the result of a check that another volume runs.
 const TURN_PERIOD: Duration = Duration::from_secs(60);
 
-/// A verdict that is further ahead is from a clock that was wrong.
+/// A result that is further ahead is from a clock that was wrong.
 const CLOCK_ERROR_MAX: Duration = Duration::from_secs(3_600);
 
-/// The most attempts to check a repository after the holder has booted, when the repository may
-/// still be out of reach. If all fail, the next backup compares the repository with the cluster's
-/// record.
+/// The maximum number of attempts to check a repository after the primary node has booted, when the
+/// repository may still be out of reach. If all fail, the next backup compares the repository with
+/// the cluster's record.
 const BOOT_ATTEMPTS_MAX: u8 = 10;
 const BOOT_RETRY_PERIOD: Duration = Duration::from_secs(60);
 
@@ -39,7 +40,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
         return;
     }
     let others = sharers(inputs.state, volume);
-    take_newest_verdict(volume, &others, inputs.now);
+    take_newest_outcome(volume, &others, inputs.now);
     let Some(due) = due_at(inputs, volume) else { return };
     if due > inputs.now {
         return pass.wake_after(due.since(inputs.now));
@@ -54,7 +55,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     volume.status.backups.checks.wanted = Some(inputs.new_id());
 }
 
-/// Follows the holder's boots, and returns the id of a [`BootCheck`] that is to begin now.
+/// Follows the primary node's boots, and returns the id of a [`BootCheck`] that is to begin now.
 fn attempt_after_boot(
     inputs: &Inputs<'_>,
     volume: &mut Volume,
@@ -86,20 +87,21 @@ fn attempt_after_boot(
     Some(id)
 }
 
-/// The other volumes that are backed up to the same repository. Each node may have a folder of its
-/// own at one path.
+/// The other volumes that are backed up to the same repository. Each node may have a directory of
+/// its own at one path.
 pub(super) fn sharers<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     let Some(own) = location(volume) else { return Vec::new() };
-    let is_folder = matches!(RepositoryLocation::parse(own), Ok(RepositoryLocation::Folder(_)));
+    let is_directory =
+        matches!(RepositoryLocation::parse(own), Ok(RepositoryLocation::Directory(_)));
     let sharing = state.volumes().filter(|other| {
         other.id != volume.id
-            && (!is_folder || other.node_id == volume.node_id)
+            && (!is_directory || other.node_id == volume.node_id)
             && location(other).is_some_and(|theirs| is_same_place(theirs, own))
     });
     sharing.map(|other| &**other).collect()
 }
 
-fn take_newest_verdict(volume: &mut Volume, others: &[&Volume], now: Timestamp) {
+fn take_newest_outcome(volume: &mut Volume, others: &[&Volume], now: Timestamp) {
     let is_plausible = |record: &&CheckRecord| record.at.since(now) < CLOCK_ERROR_MAX;
     let theirs = others.iter().filter_map(|other| checks(other).last.as_ref());
     let Some(newest) = theirs.filter(is_plausible).max_by_key(|record| record.at) else { return };

@@ -6,21 +6,21 @@ use shoal_model::volume::status::StandbyCopy;
 use shoal_model::volume::{DataSource, Layout};
 use shoal_model::{Availability, Node, NodeId, Service, Volume};
 use shoal_rules::Pass;
-use shoal_rules::room;
-use shoal_rules::task::placement_admits;
-use shoal_rules::together::Groups;
-use shoal_rules::volumes::changes::operation;
-use shoal_rules::volumes::failover::sound_copies;
-use shoal_rules::volumes::group;
-use shoal_rules::volumes::placement::{
+use shoal_rules::data::colocation::Groups;
+use shoal_rules::data::volumes::changes::operation;
+use shoal_rules::data::volumes::failover::sound_copies;
+use shoal_rules::data::volumes::group;
+use shoal_rules::data::volumes::placement::{
     UnfitNode, check_layout, check_storage, companions, lacks_programs, rank, summary,
 };
+use shoal_rules::task::capacity;
+use shoal_rules::task::placement_admits;
 use shoal_scheduler::platform_matches;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// A node with a whole copy is waited for this long, so that a reboot does not make the holder send
-/// everything again.
+/// A node with a whole copy is waited for this long, so that a reboot does not make the primary
+/// node send everything again.
 const NODE_GRACE: Duration = Duration::from_secs(600);
 
 /// The wait before a failed conversion is tried again. After an attempt that has stopped the tasks,
@@ -43,8 +43,8 @@ enum CopiesProblem {
     TooFewNodes { found: usize, count: usize, why: String },
 }
 
-/// Acts only while the holder says that it has the data: without a holder, the copies are all that
-/// there is.
+/// Acts only while the primary node says that it has the data: without a primary node, the copies
+/// are all that there is.
 pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     if inputs.is_missing(volume) {
         let name = &volume.name;
@@ -68,7 +68,9 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     };
     volume.status.problem = done.err().map(|err| err.to_string()).or_else(|| {
         let why = inputs.held(volume)?.freeze_problem.as_ref()?;
-        Some(format!("its copies are not of one instant with those of its group: {why}"))
+        Some(format!(
+            "its copies were not captured together with those of its consistency group: {why}"
+        ))
     });
 }
 
@@ -134,9 +136,9 @@ fn choose(
         let others = companions(inputs.state, volume);
         able.sort_by_cached_key(|(node, _)| {
             // After a failover the tasks and the backups have to go on at this node, so nodes with
-            // enough room and with the programs for backups are preferred.
+            // enough disk space and with the programs for backups are preferred.
             let mut all = others.iter().copied().chain([&*volume]);
-            let is_full = !room::fits_users(inputs.state, all.clone(), node.id);
+            let is_full = !capacity::fits_users(inputs.state, all.clone(), node.id);
             let ends_backups = all.any(|member| lacks_programs(member, &DataSource::Copy, node));
             (!meeting.contains(&node.id), ends_backups, is_full, rank(inputs.state, &others, node))
         });

@@ -1,10 +1,11 @@
 //! Keeps each node's list of stray data in line with what it has found on its disk, and with the
 //! records of volumes.
 
-use shoal_model::command::StoreAction;
+use shoal_model::cluster::level;
+use shoal_model::store::command::StoreAction;
 use shoal_model::volume::found::FoundData;
-use shoal_model::{NodeId, Volume, level};
-use shoal_rules::volumes::stamps::take_report;
+use shoal_model::{NodeId, Volume};
+use shoal_rules::data::volumes::markers::take_report;
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 

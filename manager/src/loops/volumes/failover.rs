@@ -1,13 +1,14 @@
-//! Automatic failover: fences the volume's tasks in place, arms it once the holder has acknowledged
-//! that, and begins it once the fence has run out. See docs/explanations/task-model.md.
+//! Automatic failover: fences the volume's tasks in place, arms it once the primary node has
+//! acknowledged that, and begins it once the fence has run out. See
+//! docs/explanations/task-model.md.
 
 use super::inputs::Inputs;
 use shoal_model::spec::OnPartition;
 use shoal_model::volume::{DataSource, Operation};
 use shoal_model::{Task, TaskState, Volume, VolumeId};
 use shoal_rules::Pass;
+use shoal_rules::data::volumes::failover::automatic;
 use shoal_rules::orchestrator::{DownNodes, NodePresence};
-use shoal_rules::volumes::failover::automatic;
 use std::time::Duration;
 
 /// The wait after a failover that was given up.
@@ -15,9 +16,9 @@ const RETRY: Duration = Duration::from_secs(5);
 
 /// The task with the fence that its volumes ask for, if it has another.
 ///
-/// The record follows what the node can know. A holder that falls silent before it has acknowledged
-/// the fence may run the task for ever, and a holder that has not learnt that failover was turned
-/// off still stops it.
+/// The record follows what the node can know. A primary node that becomes unreachable before it has
+/// acknowledged the fence may run the task for ever, and a primary node that has not learnt that
+/// failover was turned off still stops it.
 pub(super) fn refenced(inputs: &Inputs<'_>, task: &Task) -> Option<Task> {
     let state = inputs.state;
     let node = state.node(task.node_id?)?;
@@ -59,7 +60,7 @@ pub(super) fn begin(
     volume: &Volume,
     pass: &mut Pass,
 ) -> Vec<(VolumeId, Operation)> {
-    // A holder that was removed is no longer counted, so its fence may not have run out.
+    // A primary node that was removed is no longer counted, so its fence may not have run out.
     if !inputs.down_for.contains_key(&volume.node_id) {
         return Vec::new();
     }
@@ -79,8 +80,8 @@ pub(super) fn begin(
     begun.collect()
 }
 
-/// Whether no task on the holder runs or will ever start again. A task that is unwanted in the
-/// store can't start again, because its node learns of that before it gets a new lease.
+/// Whether no task on the primary node runs or will ever start again. A task that is unwanted in
+/// the store can't start again, because its node learns of that before it gets a new lease.
 fn is_given_up(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
     let state = inputs.state;
     let claimants = state.volume_claimants(volume);

@@ -2,9 +2,10 @@
 //! repository.
 
 use super::inputs::Inputs;
+use shoal_model::Volume;
+use shoal_model::cluster::level;
 use shoal_model::volume::DataSource;
 use shoal_model::volume::history::{BackupHistory, KnownBackup, Origin};
-use shoal_model::{Volume, level};
 
 /// `stored` is the volume as it was before this pass.
 pub(super) fn record(inputs: &Inputs<'_>, stored: &Volume, volume: &mut Volume) {

@@ -1,8 +1,8 @@
 //! The inputs of a decision about a volume.
 
-use crate::claims::{CheckedReport, NodeReports};
 use shoal_model::volume::feed::{Held, Progress};
 use shoal_model::{NodeId, OperationId, Timestamp, Volume};
+use shoal_rules::cluster::claims::{CheckedReport, NodeReports};
 use shoal_rules::{IdSource, Moment};
 use shoal_store::State;
 use std::collections::BTreeMap;
@@ -27,21 +27,21 @@ impl<'a> Inputs<'a> {
         self.reports.get(&node_id)?.get(&volume.id).filter(|report| report.epoch == volume.epoch)
     }
 
-    /// What the holder says, if it has the data.
+    /// What the primary node says, if it has the data.
     pub(super) fn held(&self, volume: &Volume) -> Option<&'a Held> {
         self.report(volume, volume.node_id)?.held.as_ref()
     }
 
-    /// Whether the holder says that it does not have data that it should have.
+    /// Whether the primary node says that it does not have data that it should have.
     pub(super) fn is_missing(&self, volume: &Volume) -> bool {
         let is_due = volume.materialized && !volume.is_closed();
-        // A report with `sent` is from a time when the volume was in doubt, and does not say
-        // whether the data exists.
+        // A report with `sent` is from a time when the volume had conflicting data, and does not
+        // say whether the data exists.
         let lacks_data = |report: &CheckedReport| report.held.is_none() && report.sent.is_none();
         is_due && self.report(volume, volume.node_id).is_some_and(lacks_data)
     }
 
-    /// The standby that has newer data than the holder, by the holder's word.
+    /// The standby that has newer data than the primary node, according to the primary node.
     pub(super) fn newer_copy(&self, volume: &Volume) -> Option<NodeId> {
         self.report(volume, volume.node_id)?.newer_copy
     }

@@ -13,21 +13,21 @@ mod failover;
 mod history;
 mod inputs;
 mod operation;
-mod rehearsals;
+mod restore_test;
 mod status;
 
 use super::silence::Silence;
-use crate::claims::NodeReports;
 use crate::runner::Reconciler;
 use crate::volume_feeds::VolumeFeeds;
 use disks::Disks;
 use inputs::Inputs;
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::Operation;
 use shoal_model::volume::found::FoundData;
 use shoal_model::{NodeId, Task, Volume, VolumeId};
-use shoal_rules::volumes::changes::update;
-use shoal_rules::volumes::placement::companions;
+use shoal_rules::cluster::claims::NodeReports;
+use shoal_rules::data::volumes::changes::update;
+use shoal_rules::data::volumes::placement::companions;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State, slot_of};
 use std::collections::{BTreeMap, BTreeSet};
@@ -42,8 +42,8 @@ pub(super) struct VolumeLoop {
     dirty: BTreeSet<VolumeId>,
     /// The volumes with an operation. They wait for each other, so each pass looks at all of them.
     busy: BTreeSet<VolumeId>,
-    /// The volumes that ask for copies or snapshots, or are in doubt. A change of any node may
-    /// matter to them.
+    /// The volumes that ask for copies or snapshots, or have conflicting data. A change of any node
+    /// may matter to them.
     copied: BTreeSet<VolumeId>,
     disks: Disks,
     /// When volumes must be looked at again.
@@ -123,7 +123,7 @@ fn plan_volume(inputs: &Inputs<'_>, stored: &Volume, failover: Option<Operation>
         backups::plan(inputs, &mut volume, &mut pass);
         history::record(inputs, stored, &mut volume);
         checks::plan(inputs, &mut volume, &mut pass);
-        rehearsals::plan(inputs, &mut volume, &mut pass);
+        restore_test::plan(inputs, &mut volume, &mut pass);
     }
     if volume != *stored {
         log_operation(stored, &volume);
@@ -160,13 +160,13 @@ fn log_operation(before: &Volume, after: &Volume) {
         let volume = after.name.as_str();
         let node_id = after.node_id;
         let epoch = after.epoch;
-        tracing::info!(volume, %node_id, epoch, step = ?step(after), quote = err, "an operation on a volume goes on");
+        tracing::info!(volume, %node_id, epoch, step = ?step(after), quote = err, "an operation on a volume has advanced");
     }
 }
 
 impl Reconciler for VolumeLoop {
     const NAME: &'static str = "volumes";
-    const LOOKS_FOR_ROOM: bool = true;
+    const LOOKS_FOR_CAPACITY: bool = true;
 
     async fn wakeup(&mut self) {
         self.feeds.reports_changed().await;

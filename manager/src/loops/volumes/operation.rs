@@ -1,17 +1,20 @@
 //! The steps of an operation. Tasks stop only once the new data is staged, and anything that goes
-//! wrong before the switch gives the operation up, which opens the volume again on its holder.
+//! wrong before the switch gives the operation up, which opens the volume again on its primary
+//! node.
 
 use super::inputs::Inputs;
+use shoal_model::cluster::level;
 use shoal_model::volume::feed::Progress;
 use shoal_model::volume::status::{FormerData, PastFailover};
 use shoal_model::volume::{DataSource, Fate, Operation, Step};
-use shoal_model::{NodeId, Volume, level};
+use shoal_model::{NodeId, Volume};
+use shoal_rules::Pass;
+use shoal_rules::data::volumes::changes::{end_operation, forget_history};
+use shoal_rules::data::volumes::failover::instant;
+use shoal_rules::data::volumes::placement::{UnfitNode, check_tasks, mates};
+use shoal_rules::data::volumes::{group, markers, revert};
 use shoal_rules::task::orphan;
-use shoal_rules::volumes::changes::{end_operation, forget_history};
-use shoal_rules::volumes::failover::instant;
-use shoal_rules::volumes::placement::{UnfitNode, check_tasks, mates};
-use shoal_rules::volumes::{group, put_back, stamps};
-use shoal_rules::{Pass, preview};
+use shoal_rules::validate::preview;
 use shoal_store::RepositoryError;
 use std::time::Duration;
 
@@ -40,7 +43,7 @@ enum OperationError {
         .why.as_ref().map(|why| format!(": {why}")).unwrap_or_default()
     )]
     MateStays { name: String, why: Option<String> },
-    #[error("the last difference did not arrive within {seconds} s")]
+    #[error("the final incremental transfer did not arrive within {seconds} s")]
     TooSlow { seconds: u64 },
 }
 
@@ -169,7 +172,7 @@ fn failure(inputs: &Inputs<'_>, volume: &Volume, node_id: NodeId) -> Option<Oper
     }
 }
 
-/// Checks that the nodes can still do their parts. `--node-is-off` is ignored once the holder
+/// Checks that the nodes can still do their parts. `--node-is-off` is ignored once the primary node
 /// answers again.
 fn check_nodes(
     inputs: &Inputs<'_>,
@@ -301,8 +304,8 @@ fn may_switch(inputs: &Inputs<'_>, volume: &Volume) -> bool {
 
 /// Keeps the failover in `status` until somebody has seen it.
 fn note_failover(inputs: &Inputs<'_>, volume: &mut Volume, operation: &Operation) {
-    // A failover to a copy that is newer than the holder's data leaves no later writes behind, so
-    // it is not noted.
+    // A failover to a copy that is newer than the primary node's data leaves no later writes
+    // behind, so it is not noted.
     if inputs.state.feature_level() < level::V0_2 || volume.newer_copy() == Some(operation.target) {
         return;
     }
@@ -312,19 +315,20 @@ fn note_failover(inputs: &Inputs<'_>, volume: &mut Volume, operation: &Operation
         Some(PastFailover { at: inputs.now, from: volume.node_id, as_of });
 }
 
-/// The tasks of a holder that is off are given up only now, so that an operation which fails never
-/// lets a new task start beside one of them.
+/// The tasks of a primary node that is off are given up only now, so that an operation which fails
+/// never lets a new task start beside one of them.
 fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: &mut Pass) {
     let reason = "its node is off, and its volume has gone to another";
     let tasks = inputs.state.volume_tasks(volume.id);
     pass.actions.extend(tasks.map(|task| orphan(task, inputs.now, reason)));
     let next_epoch = volume.next_epoch();
-    let passed_over = put_back::passed_over(inputs.state, volume, &operation);
+    let passed_over = revert::passed_over(inputs.state, volume, &operation);
     if !matches!(operation.source, DataSource::Holder | DataSource::Copy) {
         forget_history(volume, next_epoch, inputs.now);
     }
     let is_own_data = match operation.source {
-        // While the record is in doubt, nobody knows whose data has the volume's name.
+        // While the record conflicts with the data on disk, nobody knows whose data has the
+        // volume's name.
         DataSource::Holder | DataSource::Copy | DataSource::Empty => volume.status.doubt.is_none(),
         DataSource::Backup { .. } | DataSource::Local(_) => false,
     };
@@ -346,7 +350,7 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
         node_id: volume.node_id,
         epoch: volume.epoch,
         fate,
-        aside_as: None,
+        retained_as: None,
         replaced_at: Some(operation.started_at),
         copy_snapshot: None,
     });
@@ -362,17 +366,18 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
 /// The newer data that the operator has decided against, where it still has the volume's name. Its
 /// nodes set it aside.
 fn rivals(inputs: &Inputs<'_>, volume: &Volume, operation: &Operation) -> Vec<FormerData> {
-    let in_use = stamps::conflicts(inputs.state, volume).into_iter().filter(|(node, found)| {
-        node.id != operation.target && !found.is_aside && found.name == volume.name
+    let in_use = markers::conflicts(inputs.state, volume).into_iter().filter(|(node, found)| {
+        node.id != operation.target && !found.is_retained && found.name == volume.name
     });
     let former = in_use.filter_map(|(node, found)| {
-        let epoch = stamps::epoch_of(volume, found).filter(|epoch| *epoch < volume.next_epoch())?;
+        let epoch =
+            markers::epoch_of(volume, found).filter(|epoch| *epoch < volume.next_epoch())?;
         let replaced_at = Some(operation.started_at);
         Some(FormerData {
             node_id: node.id,
             epoch,
             fate: Fate::Keep,
-            aside_as: None,
+            retained_as: None,
             replaced_at,
             copy_snapshot: None,
         })

@@ -1,16 +1,20 @@
-//! Brings into a volume what its nodes report and what its services declare.
+//! Updates a volume's record with what its nodes report and what its services declare.
 
 use super::inputs::Inputs;
+use shoal_model::cluster::level;
 use shoal_model::volume::found::Doubt;
 use shoal_model::volume::{Fate, Step};
-use shoal_model::{NodeId, Volume, level};
-use shoal_rules::deployment::binds;
+use shoal_model::{NodeId, Volume};
+use shoal_rules::Pass;
+use shoal_rules::data::binds;
+use shoal_rules::data::volumes::changes::{
+    end_operation, forget_history, keep_snapshots, set_policy,
+};
+use shoal_rules::data::volumes::commands::is_declared_by_deployer;
+use shoal_rules::data::volumes::markers::confirmed_epoch;
+use shoal_rules::data::volumes::{group, protection, standby_images, terms};
 use shoal_rules::task::in_rotation;
-use shoal_rules::volumes::changes::{end_operation, forget_history, keep_snapshots, set_policy};
-use shoal_rules::volumes::commands::is_declared_by_deployer;
-use shoal_rules::volumes::stamps::confirmed_epoch;
-use shoal_rules::volumes::{group, protection, standby_images, terms};
-use shoal_rules::{Pass, preview};
+use shoal_rules::validate::preview;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -18,11 +22,11 @@ use std::time::Duration;
 /// their files exit sooner.
 const PROOF: Duration = Duration::from_secs(2);
 
-/// The most entries of former data that is set aside. Older ones stay on their nodes as ordinary
+/// The maximum number of entries of retained data. Older ones stay on their nodes as ordinary
 /// volumes.
 const FORMER_KEPT_MAX: usize = 16;
 
-/// The most paths that a standby looks for.
+/// The maximum number of paths that a standby looks for.
 const BINDS_MAX: usize = 32;
 
 pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
@@ -70,8 +74,8 @@ pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
     }
 }
 
-/// Records which of the holder and the standbys lack room for the volume. A node that has not
-/// reported to this leader keeps its stored entry.
+/// Records which of the primary node and the standbys lack disk space for the volume. A node that
+/// has not reported to this leader keeps its stored entry.
 fn take_shortages(inputs: &Inputs<'_>, volume: &mut Volume) {
     let shortage_of = |node_id: NodeId| match inputs.report(volume, node_id) {
         Some(report) => Some((node_id, report.shortage?)),
@@ -109,8 +113,8 @@ fn take_missing_binds(inputs: &Inputs<'_>, volume: &mut Volume) {
     volume.status.missing_binds = missing.filter(|(_, path)| status.binds.contains(path)).collect();
 }
 
-/// Puts the volume in doubt if its holder has found a newer copy of it, or of another volume of its
-/// group. Whoever has begun an operation did not know of that, so it is given up.
+/// Marks the volume as conflicting if its primary node has found a newer copy of it, or of another
+/// volume of its group. Whoever has begun an operation did not know of that, so it is given up.
 pub(super) fn raise_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     if volume.status.doubt.is_some() || inputs.state.feature_level() < level::V0_3 {
         return;
@@ -121,14 +125,14 @@ pub(super) fn raise_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
         .filter_map(|other| inputs.newer_copy(other))
         .filter(|standby| volume.whole_copy_on(*standby).is_some());
     let Some(standby) = inputs.newer_copy(volume).or_else(|| of_group.next()) else { return };
-    volume.status.doubt = Some(Doubt::PutBack(standby));
+    volume.status.doubt = Some(Doubt::Reverted(standby));
     let why = "a standby has newer data than the volume's node; see `shoal status`";
     end_operation(volume, Some(why.to_owned()), inputs.now);
 }
 
-/// Ends the doubt that `raise_doubt` has raised, if the holder's data is again at least as new as
-/// the copy for the whole group, as when the original of a clone returns. Both the holder and the
-/// standby must say so now: a copy that is lost proves nothing.
+/// Clears the conflict that `raise_doubt` has raised, if the primary node's data is again at least
+/// as new as the copy for the whole group, as when the original of a clone returns. Both the
+/// primary node and the standby must say so now: a copy that is lost proves nothing.
 pub(super) fn withdraw_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     let is_level = |member: &Volume| {
         let Some(standby) = member.newer_copy() else { return true };
@@ -138,8 +142,8 @@ pub(super) fn withdraw_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
         member.status.operation.is_none() && received.is_some() && received <= sent
     };
     let mut others = volume.status.together.iter().filter_map(|id| inputs.state.volume(*id));
-    // The doubt stays until the holder answers, because a volume whose holder still counts as down
-    // would fail over at once.
+    // The conflict stays until the primary node answers, because a volume whose primary node still
+    // counts as down would fail over at once.
     let is_due = volume.newer_copy().is_some() && inputs.answers(volume.node_id);
     if is_due && is_level(volume) && others.all(|other| is_level(other)) {
         volume.status.doubt = None;
@@ -161,7 +165,7 @@ pub(super) fn settle_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     }
 }
 
-/// Notes the volume's group, for its holder and for the time after its services.
+/// Notes the volume's group, for its primary node and for the time after its services.
 pub(super) fn note_group(inputs: &Inputs<'_>, volume: &mut Volume) {
     if inputs.state.feature_level() >= level::V0_2 {
         let others = group::others(inputs.state, volume);
@@ -176,7 +180,7 @@ pub(super) fn settle_former(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut
         former.iter().any(|it| it.fate == Fate::KeepUntilRun) && has_run(inputs, volume, pass);
     let mut is_seen = false;
     former.retain_mut(|data| {
-        let was_aside = data.aside_as.is_some();
+        let was_aside = data.retained_as.is_some();
         if has_run && data.fate == Fate::KeepUntilRun {
             data.fate = Fate::Discard;
         }
@@ -184,8 +188,8 @@ pub(super) fn settle_former(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut
             inputs.report(volume, data.node_id).into_iter().flat_map(|it| &it.former);
         match reported.find(|(epoch, _)| *epoch == data.epoch) {
             Some((_, name)) => {
-                data.aside_as.clone_from(name);
-                // Whoever has removed the data that a failover set aside has seen that failover.
+                data.retained_as.clone_from(name);
+                // Whoever has removed the data that a failover retained has seen that failover.
                 let was_removed = was_aside && name.is_none() && data.epoch + 1 == volume.epoch;
                 is_seen |= was_removed;
                 name.is_some()
@@ -194,7 +198,7 @@ pub(super) fn settle_former(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut
         }
     });
     if former.len() > FORMER_KEPT_MAX
-        && let Some(oldest) = former.iter().position(|it| it.aside_as.is_some())
+        && let Some(oldest) = former.iter().position(|it| it.retained_as.is_some())
     {
         former.remove(oldest);
     }
@@ -202,8 +206,8 @@ pub(super) fn settle_former(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut
     volume.status.unseen_failover.take_if(|_| is_seen);
 }
 
-/// Whether a task has served on the volume for `PROOF`, and the holder answers. The time counts
-/// from the last change of the task's record, which is when it began to serve.
+/// Whether a task has served on the volume for `PROOF`, and the primary node answers. The time
+/// counts from the last change of the task's record, which is when it began to serve.
 fn has_run(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
     let serving =
         inputs.state.volume_tasks(volume.id).filter(|task| in_rotation(inputs.state, task));
@@ -219,8 +223,8 @@ pub(super) fn follow_declaration(inputs: &Inputs<'_>, volume: &mut Volume) {
     let declared = protection::declared(inputs.state, volume);
     let Some(declared) = declared.filter(|declared| *declared != volume.declared) else { return };
     let mut policy = protection::followed(&volume.policy, &volume.declared, &declared);
-    // Unless the holder answers and has the data, the standby copies may be all that is left. A
-    // declaration that changes them therefore waits, so that no stack file can remove them.
+    // Unless the primary node answers and has the data, the standby copies may be all that is left.
+    // A declaration that changes them therefore waits, so that no stack file can remove them.
     let is_held = inputs.held(volume).is_some() && inputs.answers(volume.node_id);
     if policy.copies != volume.policy.copies && !is_held && volume.whole_copies().next().is_some() {
         return;

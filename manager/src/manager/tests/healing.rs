@@ -2,7 +2,7 @@
 
 use super::{Host, cluster_of_three, create, wait_for};
 use crate::manager::{Manager, ManagerError, ManagerHandle, ManagerOptions, Newcomer, Start};
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::{RaftNodeId, ServiceId};
 use shoal_raft::{Disk, DiskFile, RealDisk};
 use std::collections::BTreeSet;
@@ -46,8 +46,8 @@ impl Disk for Dying {
     }
 }
 
-fn files(folder: &Path) -> BTreeSet<PathBuf> {
-    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+fn files(dir: &Path) -> BTreeSet<PathBuf> {
+    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { [path].into() }).collect()
 }
 
@@ -87,15 +87,15 @@ async fn healing_goes_on_after_a_crash_at_each_step_and_takes_one_new_id() {
     let mut managers = first.manager().managers();
     managers.retain(|peer| peer.node_id != hurt.node_id());
     hurt.stop().await;
-    let folder = hurt.directory.path().join("raft");
-    fs::write(folder.join("log-3/snapshot"), "damaged").unwrap();
+    let dir = hurt.directory.path().join("raft");
+    fs::write(dir.join("log-3/snapshot"), "damaged").unwrap();
     hurt.rebind().await;
 
     // Each set of files that a crash has left gets crashes of its own.
     let mut seen = BTreeSet::new();
     let mut changes = 0;
     let manager = loop {
-        changes = if seen.insert(files(&folder)) { 0 } else { changes + 1 };
+        changes = if seen.insert(files(&dir)) { 0 } else { changes + 1 };
         match start(hurt, &managers, changes).await {
             Ok(manager) => break manager,
             Err(err) => assert!(changes < 100, "{err:?}"),
@@ -116,8 +116,8 @@ async fn healing_goes_on_after_a_crash_at_each_step_and_takes_one_new_id() {
     })
     .await;
     assert_eq!(first.node(hurt.node_id()).await.node.logs_replaced_at.len(), 1);
-    assert_eq!(fs::read(folder.join("log-damaged/snapshot")).unwrap(), b"damaged");
-    assert!(!folder.join("joining").exists());
+    assert_eq!(fs::read(dir.join("log-damaged/snapshot")).unwrap(), b"damaged");
+    assert!(!dir.join("joining").exists());
     for host in &mut hosts {
         host.stop().await;
     }

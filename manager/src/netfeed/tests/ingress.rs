@@ -2,11 +2,11 @@
 
 use super::world::{create, network_id, node_id, route};
 use super::{Fixture, task_key};
-use shoal_model::certificate::{Certificate, CertificateSource, Challenge, Order};
 use shoal_model::cluster::Redacted;
-use shoal_model::command::Object;
-use shoal_model::ingress::{ProxyReport, TaskCounters};
-use shoal_model::netstate::{NetState, ProxyRecords};
+use shoal_model::ingress::certificate::{Certificate, CertificateSource, Challenge, Order};
+use shoal_model::messages::netstate::{NetState, ProxyRecords};
+use shoal_model::route::proxy::{ProxyReport, TaskCounters};
+use shoal_model::store::command::Object;
 use shoal_model::{CertificateId, Meta, TaskId, TaskState, Timestamp, codec};
 use std::collections::BTreeSet;
 

@@ -9,10 +9,10 @@ use super::term::{Changed, FeedBatch, FeedTerm, Update};
 use super::{Leases, view};
 use parking_lot::Mutex;
 use proptest::prelude::*;
-use shoal_model::command::{ObjectKey, StoreAction};
-use shoal_model::netstate::{EndpointId, NetRecord, NetService, NetState, NetUpdate};
+use shoal_model::messages::netstate::{EndpointId, NetRecord, NetService, NetState, NetUpdate};
 use shoal_model::network::NetworkAttachment;
 use shoal_model::spec::{EndpointMode, OnPartition};
+use shoal_model::store::command::{ObjectKey, StoreAction};
 use shoal_model::{NodeId, NodeState, ServiceId, TaskId, TaskState, Version};
 use shoal_store::{State, Watcher};
 use std::collections::{BTreeMap, BTreeSet};
@@ -167,7 +167,7 @@ fn task_key(number: u128) -> EndpointId {
 #[test]
 fn a_node_with_the_label_for_a_full_mesh_knows_all_and_is_known_to_all() {
     let mut fixture = Fixture::with_two_networks();
-    let full = [shoal_model::node::FULL_MESH_LABEL];
+    let full = [shoal_model::cluster::node::FULL_MESH_LABEL];
     for (labels, known) in [(&full[..], [2, 2, 3]), (&[], [1, 1, 1])] {
         fixture.world.set_node_labels(3, labels);
         for (number, known) in (1..).zip(known) {
@@ -217,7 +217,7 @@ fn a_host_name_is_sent_unless_a_node_may_have_forged_it_or_its_task_was_replaced
 
 #[test]
 fn every_node_learns_every_daemon_but_a_workers_ports_only_where_the_leader_sees_it() {
-    use shoal_model::command::StoreAction;
+    use shoal_model::store::command::StoreAction;
     let mut fixture = Fixture::with_two_networks();
     let mut claim = world::set_state(1, NodeState::Ready, 1);
     if let StoreAction::SetNodeStatus { status, description: Some(description), .. } = &mut claim {

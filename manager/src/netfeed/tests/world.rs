@@ -1,14 +1,14 @@
 //! A store with nodes, networks, services and tasks in it, changed entry by entry.
 
-use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
-use shoal_model::ingress::INGRESS_LABEL;
+use shoal_model::cluster::node::NodeDescription;
 use shoal_model::network::{
     AddressLease, Attachment, Endpoint, INGRESS_NETWORK, MeshAddress, Network, NetworkAttachment,
     NetworkSpec, Subnets, WireGuardBackend, WireGuardDescription,
 };
-use shoal_model::node::NodeDescription;
+use shoal_model::route::proxy::INGRESS_LABEL;
 use shoal_model::route::{ForwardAuth, RouteSpec};
 use shoal_model::spec::{EndpointSpec, PortConfig, Protocol, PublishMode};
+use shoal_model::store::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::{
     ContainerId, Meta, NetworkId, Node, NodeId, NodeState, NodeStatus, Service, ServiceId,
     ServiceSpec, Task, TaskId, TaskSpec, TaskState, TaskStatus, Timestamp, Version, testing,
@@ -102,7 +102,7 @@ impl World {
     }
 
     pub(super) fn raise_level(&mut self) {
-        self.ok(vec![StoreAction::RaiseFeatureLevel(shoal_model::level::V0_4)]);
+        self.ok(vec![StoreAction::RaiseFeatureLevel(shoal_model::cluster::level::V0_4)]);
     }
 
     pub(super) fn set_node_labels(&mut self, number: u128, keys: &[&str]) {

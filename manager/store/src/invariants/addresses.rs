@@ -1,4 +1,4 @@
-//! An address of a network has one holder among tasks, containers and services; one of the mesh has
+//! An address of a network has one owner among tasks, containers and services; one of the mesh has
 //! one node.
 
 use crate::networks::{address_owner, held_endpoints};

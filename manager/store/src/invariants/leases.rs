@@ -1,4 +1,4 @@
-//! Blocks of one network overlap nowhere, lie in its subnet, and hold no virtual address.
+//! Blocks of one network overlap nowhere, lie in its subnet, and hold no virtual IP.
 
 use crate::state::State;
 use std::collections::BTreeMap;

@@ -41,7 +41,7 @@ pub fn check_invariants(state: &State) -> Vec<Violation> {
         ("addresses", addresses::check),
         ("endpoints", endpoints::check),
         ("leases", leases::check),
-        ("virtual addresses and ports", vips::check),
+        ("virtual IPs and ports", vips::check),
         ("desired states", desired::check),
         ("indexes", indexes::check),
         ("names", names::check),

@@ -1,5 +1,5 @@
-//! A service has at most one virtual address per network, in a network that is there; a port that
-//! is published on every node is published by one service.
+//! A service has at most one virtual IP per network, in a network that is there; a port that is
+//! published on every node is published by one service.
 
 use crate::networks::clash;
 use crate::state::State;

@@ -1,6 +1,6 @@
 //! A slot has one home per volume name, and a task that holds a node finds all its volumes there.
-//! So only the holder has writers, and it has none from the last difference of an operation until
-//! the new data is in place.
+//! So only the primary node has writers, and it has none from the final incremental transfer of an
+//! operation until the new data is in place.
 
 use crate::state::State;
 use crate::tasks::holds_node;
@@ -48,7 +48,7 @@ fn faults(state: &State, volume: &Volume) -> impl Iterator<Item = &'static str> 
         (status.is_failover_armed && is_unfenced, "is armed for failover with an unfenced task"),
         (
             step == Some(Step::Activating) && target != Some(volume.node_id),
-            "has switched to a node that is not its holder",
+            "has switched to a node that is not its primary node",
         ),
         (
             volume.epoch == 0
@@ -58,11 +58,11 @@ fn faults(state: &State, volume: &Volume) -> impl Iterator<Item = &'static str> 
         ),
         (
             status.copies.iter().any(|copy| copy.node_id == volume.node_id),
-            "has a copy on its holder",
+            "has a copy on its primary node",
         ),
         (
             state.name_rival(volume.node_id, &volume.name).is_some(),
-            "shares its name on its holder with the data of another volume",
+            "shares its name on its primary node with the data of another volume",
         ),
     ];
     faults.into_iter().filter_map(|(is_there, fault)| is_there.then_some(fault))

@@ -3,7 +3,7 @@
 use crate::rules::Rules;
 use crate::state::State;
 use crate::table::{Indexed, Name};
-use shoal_model::alert::{Receiver, Silence};
+use shoal_model::monitoring::alert::{Receiver, Silence};
 
 impl Indexed for Receiver {
     fn unique_name(&self) -> Option<Name<'_>> {

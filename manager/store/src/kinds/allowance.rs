@@ -1,4 +1,4 @@
-//! What admins have allowed stacks.
+//! Exceptions (`allowance` in the API): what admins have allowed stacks.
 
 use crate::rules::Rules;
 use crate::state::State;
@@ -15,7 +15,7 @@ impl Indexed for Allowance {
 impl Rules for Allowance {}
 
 impl State {
-    /// The allowance for exactly this name or prefix.
+    /// The exception for exactly this name or prefix.
     pub fn allowance_for(&self, stacks: &StackPattern) -> Option<&Allowance> {
         self.tables.allowances.by_name(Name::in_cluster(stacks.as_str())).map(|found| &**found)
     }

@@ -6,8 +6,8 @@ use crate::rules::{Rules, invalid};
 use crate::state::State;
 use crate::table::Indexed;
 use shoal_model::Attachment;
-use shoal_model::command::{ObjectKey, Rejection};
-use shoal_model::netstate::EndpointId;
+use shoal_model::messages::netstate::EndpointId;
+use shoal_model::store::command::{ObjectKey, Rejection};
 use std::collections::BTreeSet;
 
 impl Indexed for Attachment {

@@ -3,7 +3,7 @@
 use crate::rules::Rules;
 use crate::state::State;
 use crate::table::{Indexed, Name};
-use shoal_model::certificate::{Certificate, Issuers};
+use shoal_model::ingress::certificate::{Certificate, Issuers};
 use shoal_model::secret::{Secret, SecretKind};
 
 impl Indexed for Certificate {

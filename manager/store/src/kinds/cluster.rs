@@ -7,7 +7,7 @@ use crate::state::State;
 use crate::table::Indexed;
 use crate::transaction::Transaction;
 use shoal_model::access::IdentityKind;
-use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::store::command::{ObjectKey, Rejection};
 use shoal_model::{Cluster, NodeRole};
 
 impl Indexed for Cluster {

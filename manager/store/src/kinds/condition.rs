@@ -3,7 +3,7 @@
 
 use crate::rules::Rules;
 use crate::table::Indexed;
-use shoal_model::condition::Condition;
+use shoal_model::monitoring::condition::Condition;
 
 impl Indexed for Condition {}
 

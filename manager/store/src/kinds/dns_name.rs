@@ -3,7 +3,7 @@
 use crate::rules::Rules;
 use crate::state::State;
 use crate::table::{Indexed, Name};
-use shoal_model::dns_name::DnsName;
+use shoal_model::ingress::dns_name::DnsName;
 
 impl Indexed for DnsName {
     fn unique_name(&self) -> Option<Name<'_>> {

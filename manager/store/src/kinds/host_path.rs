@@ -4,7 +4,7 @@ use crate::rules::Rules;
 use crate::state::State;
 use crate::table::{Indexed, Name};
 use crate::transaction::Transaction;
-use shoal_model::host_path::HostPath;
+use shoal_model::storage::host_path::HostPath;
 use shoal_model::{NodeId, Task, TaskSpec};
 use shoal_scheduler::PathLimit;
 use std::sync::Arc;

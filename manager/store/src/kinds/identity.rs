@@ -10,7 +10,7 @@ use crate::transaction::Transaction;
 use shoal_model::access::{
     Access, Authenticated, Credential, CredentialDigest, CredentialKind, Identity, LoginRefusal,
 };
-use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::store::command::{ObjectKey, Rejection};
 use shoal_model::{CredentialId, IdentityId, Timestamp};
 use std::sync::Arc;
 
@@ -71,7 +71,7 @@ impl Rules for Credential {
         if self.kind == CredentialKind::Invitation
             && !maker.is_some_and(|maker| maker.access().is_admin())
         {
-            return Err(invalid(ObjectKey::Credential(self.id), "its maker is no admin"));
+            return Err(invalid(ObjectKey::Credential(self.id), "its creator is not an admin"));
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use crate::rules::{Rules, invalid};
 use crate::state::State;
 use crate::table::Indexed;
 use ipnet::Ipv4Net;
-use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::store::command::{ObjectKey, Rejection};
 use shoal_model::{AddressLease, Network, NodeId};
 use std::net::Ipv4Addr;
 
@@ -60,7 +60,7 @@ impl Rules for AddressLease {
     }
 }
 
-/// Checks that no other holder has an address in the block.
+/// Checks that no other owner has an address in the block.
 fn check_block(
     state: &State,
     network: &Network,

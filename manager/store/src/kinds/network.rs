@@ -4,8 +4,8 @@ use crate::rules::{Rules, invalid};
 use crate::state::State;
 use crate::table::{Indexed, Name};
 use shoal_model::Network;
-use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::network::INGRESS_NETWORK;
+use shoal_model::store::command::{ObjectKey, Rejection};
 
 impl Indexed for Network {
     fn unique_name(&self) -> Option<Name<'_>> {

@@ -9,9 +9,9 @@ use crate::state::State;
 use crate::table::{Indexed, Name};
 use crate::tasks::holds_node;
 use crate::transaction::Transaction;
-use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::cluster::node::ManagerStatus;
 use shoal_model::network::MeshAddress;
-use shoal_model::node::ManagerStatus;
+use shoal_model::store::command::{ObjectKey, Rejection};
 use shoal_model::{Cluster, Node, NodeDescription, NodeId, NodeRole, NodeStatus};
 use std::net::IpAddr;
 

@@ -1,11 +1,12 @@
-//! The copies of project files that tasks can write to. The entry that assigns a task records its
-//! copies, so the leader knows of each before anything is written.
+//! The copies of uploaded bind mounts that tasks can write to. The entry that assigns a task
+//! records its copies, so the leader knows of each before anything is written.
 
 use crate::rules::Rules;
 use crate::table::Indexed;
 use crate::transaction::Transaction;
-use shoal_model::project_files::{ProjectCopy, repository_of};
-use shoal_model::{Meta, NodeId, Task, level};
+use shoal_model::cluster::level;
+use shoal_model::storage::uploaded_mount::{ProjectCopy, repository_of};
+use shoal_model::{Meta, NodeId, Task};
 
 impl Indexed for ProjectCopy {}
 

@@ -6,8 +6,8 @@ use crate::rules::{Rules, invalid};
 use crate::state::State;
 use crate::table::{Indexed, Name};
 use crate::transaction::Transaction;
-use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::secret::{OnChange, SecretKind, SecretRef};
+use shoal_model::store::command::{ObjectKey, Rejection};
 use shoal_model::{Secret, SecretId, Service, ServiceSpec};
 
 impl Indexed for Secret {
@@ -105,7 +105,7 @@ impl State {
         let has_data =
             || self.secret(id).is_some_and(|it| it.revision(revision).number == revision);
         service.specs().any(has_it)
-            || (self.feature_level() >= shoal_model::level::V0_4
+            || (self.feature_level() >= shoal_model::cluster::level::V0_4
                 && service.history.earlier.last().is_some_and(|version| has_it(&version.spec))
                 && has_data())
     }

@@ -1,5 +1,5 @@
 //! Services. A service that is being removed has released its name and its ports: a new one may
-//! take them while the tasks still stop. It keeps its virtual addresses until it is gone.
+//! take them while the tasks still stop. It keeps its virtual IPs until it is gone.
 
 use crate::bounds::{self, SERVICE_SPEC_BYTES_MAX};
 use crate::indexes::Indexes;
@@ -9,12 +9,13 @@ use crate::state::State;
 use crate::table::{Indexed, Name};
 use crate::transaction::Transaction;
 use crate::{images, placement, replica_groups, routes};
-use shoal_model::command::{ObjectKey, Rejection};
-use shoal_model::history::{Rollout, restored};
+use shoal_model::cluster::level;
 use shoal_model::network::{FREED_VIPS_MAX, ServiceVip};
+use shoal_model::service::history::{Rollout, restored};
+use shoal_model::store::command::{ObjectKey, Rejection};
 use shoal_model::volume::SlotKey;
 use shoal_model::{
-    Author, Network, NetworkId, Service, ServiceMode, ServiceSpec, Volume, VolumeId, level,
+    Author, Network, NetworkId, Service, ServiceMode, ServiceSpec, Volume, VolumeId,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -186,13 +187,13 @@ impl Rules for Service {
     }
 }
 
-/// Checks that a service's virtual addresses and published ports have no other holder.
+/// Checks that a service's virtual IPs and published ports have no other owner.
 fn check_service_addresses(state: &State, service: &Service) -> Result<(), Rejection> {
     let key = ObjectKey::Service(service.id);
     let mut networks = BTreeSet::new();
     for vip in &service.vips {
         if !networks.insert(vip.network_id) {
-            return Err(invalid(key, "it has two virtual addresses in one network"));
+            return Err(invalid(key, "it has two virtual IPs in one network"));
         }
         check_vip(state, service, vip).map_err(|reason| invalid(key, reason))?;
     }
@@ -242,7 +243,7 @@ fn check_vip(state: &State, service: &Service, vip: &ServiceVip) -> Result<(), A
     }
 }
 
-/// The networks that a service names or has a virtual address in.
+/// The networks that a service names or has a virtual IP in.
 fn networks_of(service: &Service) -> BTreeSet<NetworkId> {
     named_networks(service).chain(service.vips.iter().map(|vip| vip.network_id)).collect()
 }

@@ -5,9 +5,9 @@ use crate::rules::{Rules, invalid};
 use crate::state::State;
 use crate::table::{Indexed, Name};
 use shoal_model::DeploymentId;
-use shoal_model::command::{ObjectKey, Rejection};
+use shoal_model::stack::variables::StackVariables;
 use shoal_model::stack::{Stack, StackPart, StackVersion};
-use shoal_model::variables::StackVariables;
+use shoal_model::store::command::{ObjectKey, Rejection};
 use std::sync::Arc;
 
 impl Indexed for Stack {

@@ -10,11 +10,12 @@ use crate::tasks::{
     is_removable, is_unassigned,
 };
 use crate::transaction::Transaction;
-use shoal_model::command::{ObjectKey, Rejection};
-use shoal_model::netstate::EndpointId;
+use shoal_model::cluster::level;
+use shoal_model::messages::netstate::EndpointId;
 use shoal_model::spec::OnPartition;
+use shoal_model::store::command::{ObjectKey, Rejection};
 use shoal_model::task::EXITS_KEPT_MAX;
-use shoal_model::{Task, TaskId, TaskSpec, TaskState, TaskStatus, level};
+use shoal_model::{Task, TaskId, TaskSpec, TaskState, TaskStatus};
 use std::sync::Arc;
 
 impl Indexed for Task {

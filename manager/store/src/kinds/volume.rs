@@ -1,13 +1,13 @@
-//! Volumes: each has one holder, which changes only by the switch of an operation, when no task can
-//! write.
+//! Volumes: each has one primary node, which changes only by the switch of an operation, when no
+//! task can write.
 
 use crate::indexes::Indexes;
 use crate::rules::{Rules, invalid};
 use crate::state::State;
 use crate::table::{Indexed, Name};
 use crate::transaction::Transaction;
-use shoal_model::command::{ObjectKey, Rejection};
 use shoal_model::spec::OnPartition;
+use shoal_model::store::command::{ObjectKey, Rejection};
 use shoal_model::volume::{DataSource, Step};
 use shoal_model::{NodeId, Volume};
 
@@ -49,7 +49,7 @@ impl Rules for Volume {
                 .filter(|operation| operation.step == Step::Activating)
                 .map(|operation| operation.id)
         };
-        // A recovered record catches up with the data on its own holder.
+        // A recovered record catches up with the data on its own primary node.
         let catches_up = before.status.doubt.is_some() && self.epoch > before.epoch;
         let stays = self.node_id == before.node_id
             && (self.epoch == before.epoch || catches_up)
@@ -59,7 +59,7 @@ impl Rules for Volume {
         } else if before.status.is_discarded && self.status.operation.is_some() {
             Some("it is being removed with its preview")
         } else if !stays && !is_switch(before, self) {
-            Some("its holder and its epoch change only by the switch of an operation")
+            Some("its primary node and its epoch change only when an operation switches over")
         } else {
             None
         }

@@ -1,9 +1,10 @@
 //! Tasks that are given up, and the rule that a fenced slot has one task that may run.
 
 use super::fixture::{Log, create_task, desire, report, task};
-use shoal_model::command::StoreAction;
+use shoal_model::cluster::level;
 use shoal_model::spec::OnPartition;
-use shoal_model::{NodeId, NodeState, NodeStatus, Task, TaskId, TaskState, level};
+use shoal_model::store::command::StoreAction;
+use shoal_model::{NodeId, NodeState, NodeStatus, Task, TaskId, TaskState};
 
 const GIVE_UP: StoreAction = StoreAction::GiveUp { task_id: TaskId::from_bits(1) };
 
@@ -56,5 +57,5 @@ fn a_task_is_given_up_only_while_its_node_is_down_and_then_for_good() {
     let stored = log.task(1).clone();
     assert!(stored.is_given_up && stored.desired == TaskState::Shutdown);
     let revived = Box::new(Task { is_given_up: false, ..stored });
-    log.refused(vec![StoreAction::Update(shoal_model::command::Object::Task(revived))]);
+    log.refused(vec![StoreAction::Update(shoal_model::store::command::Object::Task(revived))]);
 }

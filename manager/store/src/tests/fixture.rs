@@ -3,11 +3,11 @@
 use crate::snapshot::{self, Importer};
 use crate::{Change, State};
 use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
-use shoal_model::command::{Command, Object, Outcome, Rejection, StoreAction};
 use shoal_model::network::{
     AddressLease, Attachment, Endpoint, NetworkAttachment, NetworkSpec, Subnets,
 };
 use shoal_model::spec::{Mount, MountKind, PortConfig, PublishMode};
+use shoal_model::store::command::{Command, Object, Outcome, Rejection, StoreAction};
 use shoal_model::volume::{DataSource, Operation, Step};
 use shoal_model::{
     Availability, Cluster, ClusterId, ClusterSpec, ContainerId, Meta, Network, NetworkId, Node,

@@ -5,8 +5,8 @@ use super::fixture::{
     report, task, with_network, with_port, with_volume,
 };
 use crate::snapshot::{self, ImportError, Importer};
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::network::MeshAddress;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{NodeId, TaskState};
 use std::path::PathBuf;
 

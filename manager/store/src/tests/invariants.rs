@@ -3,10 +3,10 @@
 
 use super::fixture::{Log, create, node, service};
 use shoal_model::cluster::Redacted;
-use shoal_model::command::{Object, ObjectKey, Rejection, StoreAction};
+use shoal_model::cluster::node::ManagerStatus;
 use shoal_model::network::MeshAddress;
-use shoal_model::node::ManagerStatus;
 use shoal_model::secret::{OnChange, Revision, SecretKind, SecretRef, SecretSpec};
+use shoal_model::store::command::{Object, ObjectKey, Rejection, StoreAction};
 use shoal_model::{Labels, Meta, Network, Node, NodeId, RaftNodeId, Secret, SecretId};
 
 const MESH: MeshAddress =

@@ -7,11 +7,11 @@ use super::fixture::{
 };
 use crate::{State, check_invariants};
 use proptest::prelude::*;
-use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
+use shoal_model::cluster::node::ManagerStatus;
 use shoal_model::network::{MeshAddress, ServiceVip};
-use shoal_model::node::ManagerStatus;
 use shoal_model::spec::{PortConfig, PublishMode};
 use shoal_model::stack::{Content, DeploymentState, Item, Stack, StackPart, StackVersion};
+use shoal_model::store::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::{
     ContainerId, DeploymentId, Meta, NetworkId, NodeId, NodeRole, NodeState, NodeStatus,
     RaftNodeId, ServiceId, StackId, TaskId, TaskState, Timestamp, Version, VolumeId,

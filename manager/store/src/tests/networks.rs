@@ -5,13 +5,13 @@ use super::fixture::{
     with_network,
 };
 use crate::check_invariants;
-use shoal_model::command::{Object, ObjectKey, Rejection, StoreAction};
-use shoal_model::netstate::EndpointId;
+use shoal_model::messages::netstate::EndpointId;
 use shoal_model::network::{
     AddressLease, Attachment, LocalAttachment, LocalDefinition, LocalDriver, MeshAddress,
     NetworkAttachment, ServiceVip,
 };
 use shoal_model::spec::{PortConfig, PublishMode};
+use shoal_model::store::command::{Object, ObjectKey, Rejection, StoreAction};
 use shoal_model::{
     ContainerId, Network, NetworkId, NodeId, Service, ServiceId, TaskId, TaskState, Version,
 };
@@ -209,7 +209,7 @@ fn virtual_addresses_are_nobody_else_s_and_not_leased() {
     refused(&mut log, over, "belongs to service");
     let holder = log.state.vip_at(BACKEND, "10.1.0.254".parse().unwrap());
     assert_eq!(holder, Some(ServiceId::from_bits(2)));
-    // The virtual address stays with a service that is being removed, until the service is gone.
+    // The virtual IP stays with a service that is being removed, until the service is gone.
     let mut leaving = Service::clone(log.state.service(ServiceId::from_bits(2)).unwrap());
     leaving.pending_delete = true;
     log.ok(vec![StoreAction::Update(Object::Service(Box::new(leaving)))]);

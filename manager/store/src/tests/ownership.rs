@@ -4,10 +4,11 @@ use super::fixture::{
     Log, bytes, copy_through_snapshot, create, create_task, network, service, with_volume,
 };
 use crate::State;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::cluster::level;
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{
-    Labels, NodeId, RecordedStack, Service, ServiceId, TaskId, Volume, VolumeId, level, testing,
+    Labels, NodeId, RecordedStack, Service, ServiceId, TaskId, Volume, VolumeId, testing,
 };
 
 const WEB: ServiceId = ServiceId::from_bits(2);

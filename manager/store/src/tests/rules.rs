@@ -6,8 +6,8 @@ use super::fixture::{
 };
 use crate::bounds::NODE_SPEC_BYTES_MAX;
 use crate::check_invariants;
-use shoal_model::command::{Object, ObjectKey, Rejection, StoreAction};
 use shoal_model::spec::{Placement, Platform};
+use shoal_model::store::command::{Object, ObjectKey, Rejection, StoreAction};
 use shoal_model::volume::SlotKey;
 use shoal_model::{
     Availability, Node, NodeId, NodeRole, Service, ServiceId, Task, TaskId, TaskSpec, TaskState,
@@ -319,7 +319,7 @@ fn a_volume_changes_its_holder_only_by_a_switch_after_its_tasks_have_ended() {
                 node_id: old,
                 epoch: 1,
                 fate: Fate::Keep,
-                aside_as: None,
+                retained_as: None,
                 replaced_at: None,
                 copy_snapshot: None,
             }];
@@ -362,7 +362,7 @@ fn a_volume_that_was_planned_with_and_is_gone_refuses_the_plan() {
 
 #[test]
 fn a_stale_plan_breaks_no_rule_of_near_or_apart_whichever_service_declares_it() {
-    use shoal_model::placement::{Affinity, AffinityKind};
+    use shoal_model::spec::placement::{Affinity, AffinityKind};
     let mut log = Log::with_nodes();
     for (id, name, kind) in [(2, "apart", AffinityKind::Apart), (3, "near", AffinityKind::Near)] {
         let mut other = service(id, name);
@@ -434,7 +434,7 @@ fn raft_ids_belong_to_one_node_and_are_counted() {
     let placed = |node: u128| StoreAction::SetNodeRole {
         node_id: NodeId::from_bits(node),
         role: NodeRole::Manager,
-        manager: Some(shoal_model::node::ManagerStatus {
+        manager: Some(shoal_model::cluster::node::ManagerStatus {
             raft_id: shoal_model::RaftNodeId(7),
             addr: ([127, 0, 0, 1], 2377).into(),
         }),
@@ -474,7 +474,7 @@ fn a_spec_over_its_bound_is_refused() {
 #[test]
 fn a_snapshot_of_a_newer_feature_level_is_refused() {
     let mut log = Log::with_nodes();
-    log.ok(vec![StoreAction::RaiseFeatureLevel(shoal_model::level::FEATURE_LEVEL + 1)]);
+    log.ok(vec![StoreAction::RaiseFeatureLevel(shoal_model::cluster::level::FEATURE_LEVEL + 1)]);
     let header = crate::snapshot::export(&log.state).next().unwrap().unwrap();
     let refused = crate::snapshot::Importer::new().push(&header).unwrap_err();
     assert!(refused.to_string().ends_with("upgrade this node"), "{refused}");

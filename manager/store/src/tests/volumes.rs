@@ -1,12 +1,12 @@
-//! The rules for holders and writers, each at its edge. The states are made by hand, because the
-//! loops never ask for most of what these rules refuse.
+//! The rules for primary nodes and writers, each at its edge. The states are made by hand, because
+//! the loops never ask for most of what these rules refuse.
 
 use super::fixture::{self, Log, with_volume};
 use crate::rules::Rules as _;
 use crate::{Entity, State};
-use shoal_model::one_off::OneOff;
 use shoal_model::spec::{MountKind, OnPartition};
 use shoal_model::task::VolumeAttachment;
+use shoal_model::task::one_off::OneOff;
 use shoal_model::volume::found::Doubt;
 use shoal_model::volume::status::FormerData;
 use shoal_model::volume::{CopyPolicy, DataSource, Fate, SlotKey, Step};
@@ -39,7 +39,7 @@ fn no_switch_gives_two_holders_the_same_epoch() {
             node_id,
             epoch,
             fate,
-            aside_as: None,
+            retained_as: None,
             replaced_at: None,
             copy_snapshot: None,
         }];

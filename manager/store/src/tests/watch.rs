@@ -3,7 +3,7 @@
 use super::fixture::{cluster, create};
 use crate::handle::WATCH_BATCHES_MAX;
 use crate::{ChangeKind, State, Store, WatchItem};
-use shoal_model::command::{Command, Object, StoreAction};
+use shoal_model::store::command::{Command, Object, StoreAction};
 use shoal_model::{NodeId, NodeStatus, Timestamp, Version};
 
 fn command(actions: Vec<StoreAction>) -> Command {

@@ -1,7 +1,7 @@
 //! The feature level that each request needs.
 
 use super::{ControlRequest, Row, SetAcmeSettings};
-use crate::level;
+use crate::cluster::level;
 
 impl ControlRequest {
     /// The feature level that brought this kind of request. An older leader could not read it.

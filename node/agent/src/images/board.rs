@@ -5,7 +5,7 @@
 //! and a wrong blob is the voucher's.
 
 use shoal_model::NodeId;
-use shoal_model::images::{Piece, PieceHash, PieceReply, scatter};
+use shoal_model::messages::images::{Piece, PieceHash, PieceReply, scatter};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most open requests for pieces, to all nodes together.

@@ -6,11 +6,11 @@ use parking_lot::Mutex;
 use shoal_backoff::Backoff;
 use shoal_engine::EngineHandle;
 use shoal_image::Removal;
-use shoal_model::digest::Digest;
-use shoal_model::error::chain;
-use shoal_model::images::{HeldImage, ImageDirectives, ImageRequest, Need};
+use shoal_model::image::digest::Digest;
+use shoal_model::messages::images::{HeldImage, ImageDirectives, ImageRequest, Need};
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{Method, RpcError};
-use shoal_model::session::ManagerPeer;
 use shoal_transport::Expect;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,7 +49,7 @@ impl ImageController {
             for manager in &managers {
                 let began = orders.subscribe();
                 if let Err(err) = self.announce_to(link, manager, orders).await {
-                    tracing::trace!(addr = %manager.addr, %err, "a manager takes no list of images");
+                    tracing::trace!(addr = %manager.addr, %err, "a manager did not accept the image list");
                 }
                 if began.has_changed().unwrap_or(false) {
                     backoff.reset();
@@ -99,8 +99,8 @@ impl ImageController {
         blocking(move || store.holdings()).await
     }
 
-    /// Whether the disk has room for an image that no task of this node needs.
-    pub(super) fn has_room(&self) -> bool {
+    /// Whether the disk has space for an image that no task of this node needs.
+    pub(super) fn has_space(&self) -> bool {
         !self.is_above(self.options.disk_low_percent)
     }
 
@@ -119,7 +119,7 @@ impl ImageController {
         let mut pressed = !idle.is_empty() && self.is_pressed();
         while let Some(at) = victim(&idle, self.options.keep, pressed) {
             self.remove(&idle.swap_remove(at).image).await;
-            pressed &= !self.has_room();
+            pressed &= !self.has_space();
         }
     }
 

@@ -1,5 +1,5 @@
-//! Removes the releases and build caches that the leader keeps calling left over, and more of them
-//! when room is short. See docs/reference/disk.md.
+//! Removes the releases and build caches that the leader repeatedly reports as unused, and more of
+//! them when disk space is low. See docs/reference/disk.md.
 //!
 //! No clock decides. Only the rounds in which a leader has answered count, and nothing of them is
 //! stored. So a node that was down, cut off or restored waits as long as any other.
@@ -10,11 +10,11 @@ use futures_util::future::BoxFuture;
 use shoal_engine::{ContainerStatus, EngineHandle, ListFilter, RemoveOptions};
 use shoal_image::Removal;
 use shoal_model::Timestamp;
-use shoal_model::digest::Digest;
-use shoal_model::error::chain;
-use shoal_model::images::{ImageRequest, Needs};
+use shoal_model::image::digest::Digest;
+use shoal_model::image::stack_images::{StackHoldings, StackImage, StackLeftovers};
+use shoal_model::messages::images::{ImageRequest, Needs};
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::RpcError;
-use shoal_model::stack_images::{StackHoldings, StackImage, StackLeftovers};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -26,7 +26,7 @@ const GRACE: Duration = Duration::from_hours(1);
 /// kept, clamped between this and `PERIOD_MAX`.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 const PERIOD_MAX: Duration = Duration::from_mins(10);
-/// A node that is short of room waits this long for the leader.
+/// A node that is low on disk space waits this long for the leader.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The steps, cache mounts and kept contexts of stacks in this node's build cache.
@@ -51,7 +51,7 @@ enum Item {
 
 /// What the leader has said about an item so far.
 #[derive(Clone, Copy, Default)]
-struct Verdicts {
+struct Outcomes {
     was_needed: bool,
     /// How long it has been left over without a break. It is zero after the first such answer.
     left_over: Option<Duration>,
@@ -59,7 +59,7 @@ struct Verdicts {
 
 /// The leader's answers about all items. Pure.
 #[derive(Default)]
-struct Tally(BTreeMap<Item, Verdicts>);
+struct Tally(BTreeMap<Item, Outcomes>);
 
 impl Tally {
     /// Counts one answer, which says of each item whether it is left over. Returns those whose
@@ -77,7 +77,7 @@ impl Tally {
                 due.push(item.clone());
             }
             let was_needed = old.was_needed || !is_left_over;
-            self.0.insert(item, Verdicts { was_needed, left_over: is_left_over.then_some(time) });
+            self.0.insert(item, Outcomes { was_needed, left_over: is_left_over.then_some(time) });
         }
         due
     }
@@ -85,7 +85,7 @@ impl Tally {
 
 /// What the leader says about the items of this node.
 #[derive(Default)]
-struct Judgement {
+struct Evaluation {
     /// All of the node's items, and whether each is left over.
     items: Vec<(Item, bool)>,
     /// See [`StackLeftovers::expendable`].
@@ -96,13 +96,13 @@ struct Judgement {
 pub(super) struct Sweeper {
     engine: EngineHandle,
     keep: Duration,
-    making_room: tokio::sync::Mutex<()>,
+    making_space: tokio::sync::Mutex<()>,
     pub(super) caches: OnceLock<Box<dyn StackCaches>>,
 }
 
 impl Sweeper {
     pub(super) fn new(engine: EngineHandle, keep: Duration) -> Self {
-        Self { engine, keep, making_room: tokio::sync::Mutex::default(), caches: OnceLock::new() }
+        Self { engine, keep, making_space: tokio::sync::Mutex::default(), caches: OnceLock::new() }
     }
 
     /// Never returns.
@@ -114,7 +114,7 @@ impl Sweeper {
             let answer = match self.ask(link).await {
                 Ok(answer) => answer.items,
                 Err(err) => {
-                    tracing::debug!(%err, "no leader tells what stacks have left over");
+                    tracing::debug!(%err, "failed to ask the leader for stacks' leftovers");
                     continue;
                 }
             };
@@ -126,12 +126,12 @@ impl Sweeper {
     }
 
     /// Removes the unused build cache and then old releases, until the disk is at its low mark.
-    pub(super) async fn make_room(&self, link: Option<&Link>, controller: &ImageController) {
-        let _alone = self.making_room.lock().await;
+    pub(super) async fn make_space(&self, link: Option<&Link>, controller: &ImageController) {
+        let _alone = self.making_space.lock().await;
         self.clear_caches().await;
-        let Some(link) = link.filter(|_| !controller.has_room()) else { return };
+        let Some(link) = link.filter(|_| !controller.has_space()) else { return };
         let Ok(Ok(answer)) = tokio::time::timeout(ANSWER_WAIT_MAX, self.ask(link)).await else {
-            tracing::debug!("no leader tells which releases may go");
+            tracing::debug!("failed to ask the leader for unused releases");
             return;
         };
         for item in answer.expendable {
@@ -142,7 +142,7 @@ impl Sweeper {
             // The cached steps that built the image still hold its layers, so the build cache is
             // cleared too.
             self.clear_caches().await;
-            if controller.has_room() {
+            if controller.has_space() {
                 return;
             }
         }
@@ -181,7 +181,7 @@ impl Sweeper {
 
     /// Asks the leader which of this node's images and build caches are left over. A node that has
     /// none sends no request.
-    async fn ask(&self, link: &Link) -> Result<Judgement, RpcError> {
+    async fn ask(&self, link: &Link) -> Result<Evaluation, RpcError> {
         let store = self.engine.image_store().clone();
         let (images, releases) = blocking(move || (store.stack_images(), store.releases())).await?;
         let caches = match self.caches.get() {
@@ -195,7 +195,7 @@ impl Sweeper {
             by_id.insert(id.clone(), Item::Image { id: id.clone(), tagged: *tagged });
         }
         if by_id.is_empty() && caches.is_empty() {
-            return Ok(Judgement::default());
+            return Ok(Evaluation::default());
         }
         let held = StackHoldings { images, caches: caches.keys().cloned().collect(), releases };
         let found: StackLeftovers = link.ask(ImageRequest::Leftovers(held)).await?;
@@ -205,7 +205,7 @@ impl Sweeper {
             let is_left_over = found.caches.contains(&stack);
             (Item::Cache { stack, used }, is_left_over)
         });
-        Ok(Judgement { items: images.chain(caches).collect(), expendable })
+        Ok(Evaluation { items: images.chain(caches).collect(), expendable })
     }
 
     async fn remove(&self, item: Item) {

@@ -3,10 +3,10 @@
 use super::board::ASKED_PER_PEER_MAX;
 use futures_util::FutureExt as _;
 use serde::de::DeserializeOwned;
-use shoal_model::error::chain;
-use shoal_model::images::ImageRequest;
+use shoal_model::messages::images::ImageRequest;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_model::session::ManagerPeer;
 use shoal_transport::limits::travel_time;
 use shoal_transport::stream::Refused;
 use shoal_transport::{CallError, Connector, Expect, StreamError, call};

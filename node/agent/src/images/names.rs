@@ -4,8 +4,8 @@ use super::link::{Link, blocking};
 use super::policy::{Silence, stands, supersedes, undisputed};
 use super::sources::registry_error;
 use shoal_image::{Distribution, ImageStore, PullError, RegistryAuth, RegistryError};
-use shoal_model::images::{HeldImage, ImageRequest, IndexPin, NameClaims, Pin, Rank};
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{HeldImage, ImageRequest, IndexPin, NameClaims, Pin, Priority};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -88,7 +88,7 @@ pub(super) async fn decide(
     let Some(naming) = naming else {
         return store.distribution(name, auth).await.map_err(|err| registry_error(&err));
     };
-    if naming.rank != Rank::MadeOnManager {
+    if naming.rank != Priority::MadeOnManager {
         let asked = tokio::time::timeout(REGISTRY_WAIT_MAX, store.distribution(name, auth)).await;
         let (silence, error) = match asked {
             Ok(Ok(found)) => return Ok(found),

@@ -3,18 +3,18 @@
 
 use crate::disk::{AgentDisk, DiskError, FileDisk};
 use shoal_model::codec;
-use shoal_model::error::chain;
-use shoal_model::images::{ImageDirectives, Needs};
+use shoal_model::messages::images::{ImageDirectives, Needs};
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::path::Path;
 use tokio::sync::watch;
 
-/// The file `needs` in the agent's folder.
+/// The file `needs` in the agent's directory.
 pub(super) struct NeedsFile(FileDisk);
 
 impl NeedsFile {
-    pub(super) fn new(agent_folder: &Path) -> Self {
-        Self(FileDisk::durable(agent_folder, "needs"))
+    pub(super) fn new(agent_directory: &Path) -> Self {
+        Self(FileDisk::durable(agent_directory, "needs"))
     }
 
     /// Loads the saved needs, which are empty if no leader has ever sent any. A file that can't be

@@ -4,9 +4,9 @@
 use parking_lot::Mutex;
 use shoal_image::share::{Inventory, Part};
 use shoal_image::{ContentError, ImageStore};
-use shoal_model::digest::Digest;
-use shoal_model::images::{PIECE_BYTES, PieceHash};
-use shoal_model::node::KeyDigest;
+use shoal_model::cluster::node::KeyDigest;
+use shoal_model::image::digest::Digest;
+use shoal_model::messages::images::{PIECE_BYTES, PieceHash};
 use shoal_transport::ca::sha256;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -1,11 +1,11 @@
 //! A node's settings, and its decisions about names, the registry and its disk. Pure.
 
-use shoal_model::digest::Digest;
-use shoal_model::images::{
-    BUILDER_LABEL, DownloadPlan, HeldImage, NameClaims, Need, Pin, Rank, RegistryUse,
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{
+    BUILDER_LABEL, DownloadPlan, HeldImage, NameClaims, Need, Pin, Priority, RegistryUse,
     STARVED_AFTER_MS,
 };
-use shoal_model::reference::Reference;
 use std::time::Duration;
 
 /// A node that has got nothing for this long stops waiting for the others.
@@ -71,10 +71,10 @@ pub(super) enum Silence {
 /// Whether a claim of this rank counts when the registry has not resolved the name. A worker must
 /// not profit from a registry's fault. But Docker Hub denies whatever it lacks, and many clusters
 /// can't reach it.
-pub(super) fn stands(rank: Rank, name: &Reference, silence: Silence) -> bool {
+pub(super) fn stands(rank: Priority, name: &Reference, silence: Silence) -> bool {
     match (rank, silence) {
-        (Rank::MadeOnWorker, Silence::Faulty) => false,
-        (Rank::MadeOnWorker, Silence::Denied | Silence::Unreachable) => {
+        (Priority::MadeOnWorker, Silence::Faulty) => false,
+        (Priority::MadeOnWorker, Silence::Denied | Silence::Unreachable) => {
             name.registry() == "docker.io"
         }
         _ => true,
@@ -83,7 +83,7 @@ pub(super) fn stands(rank: Rank, name: &Reference, silence: Silence) -> bool {
 
 /// Whether the leader knows something newer than `own`, of which it may not have heard yet.
 pub(super) fn supersedes(naming: &NameClaims, own: &HeldImage) -> bool {
-    naming.rank == Rank::MadeOnManager
+    naming.rank == Priority::MadeOnManager
         && naming.newest > own.named_at.first().copied().unwrap_or_default()
         && naming.essence != own.essence
 }
@@ -91,8 +91,9 @@ pub(super) fn supersedes(naming: &NameClaims, own: &HeldImage) -> bool {
 /// Nodes have different images under one name.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "nodes have different images named `{name}`: use one of {each}, or remove the others; \
-     a worker's newer image wins by itself only if that node has the label `{BUILDER_LABEL}`"
+    "nodes have different images named `{name}`: use one of {each}, or remove the others; a \
+     worker's newer image is chosen automatically only if that node has the label \
+     `{BUILDER_LABEL}`"
 )]
 pub(super) struct DisputedName {
     name: String,

@@ -6,9 +6,11 @@ use super::uploads::{Upload, Uploads};
 use parking_lot::Mutex;
 use shoal_image::share::StepLookup;
 use shoal_image::{IMAGE_LAYERS_MAX, ImageStore};
-use shoal_model::digest::Digest;
-use shoal_model::error::chain;
-use shoal_model::images::{ImageRequest, PIECE_BYTES, PeerRequest, Piece, PieceHash, PieceReply};
+use shoal_model::image::digest::Digest;
+use shoal_model::messages::images::{
+    ImageRequest, PIECE_BYTES, PeerRequest, Piece, PieceHash, PieceReply,
+};
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_transport::{PeerIdentity, RpcStream, StreamError};
 use std::collections::BTreeMap;

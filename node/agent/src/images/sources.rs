@@ -9,9 +9,11 @@ use shoal_engine::EngineHandle;
 use shoal_image::share::{Part, Upstream};
 use shoal_image::{LAYERS_AT_ONCE_MAX, PullError};
 use shoal_model::NodeId;
-use shoal_model::digest::Digest;
-use shoal_model::error::chain;
-use shoal_model::images::{ImagePeer, PeerRequest, Piece, PieceHash, PieceReply, TakeImage};
+use shoal_model::image::digest::Digest;
+use shoal_model::messages::images::{
+    ImagePeer, PeerRequest, Piece, PieceHash, PieceReply, TakeImage,
+};
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_transport::ca::sha256;
 use shoal_transport::{Expect, RpcStream};

@@ -15,12 +15,12 @@ use parking_lot::Mutex;
 use shoal_engine::{EngineHandle, Event, EventType};
 use shoal_image::share::{Purpose, Step, StepLookup};
 use shoal_image::{Algorithm, Distribution, Layer, RegistryAuth};
-use shoal_model::digest::Digest;
-use shoal_model::error::chain;
-use shoal_model::images::{
-    ImageDirectives, ImagePeer, ImageRequest, Needs, Rank, SecondCopy, TakeImage,
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{
+    ImageDirectives, ImagePeer, ImageRequest, Needs, Priority, SecondCopy, TakeImage,
 };
-use shoal_model::reference::Reference;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{NodeId, Opaque, ServiceId};
 use shoal_transport::{PeerIdentity, RpcStream, StreamError};
@@ -77,12 +77,12 @@ impl std::fmt::Debug for Spread {
 
 impl Spread {
     /// Creates the handle, which does nothing until it has a link.
-    pub fn new(engine: EngineHandle, options: SpreadOptions, agent_folder: &Path) -> Self {
+    pub fn new(engine: EngineHandle, options: SpreadOptions, agent_directory: &Path) -> Self {
         Self(Opaque::new(Inner {
             piece_server: PieceServer::new(engine.image_store().clone(), options.bytes_per_second),
             controller: ImageController::new(engine.clone(), options),
             sweeper: Sweeper::new(engine.clone(), options.keep),
-            needs: NeedsFile::new(agent_folder),
+            needs: NeedsFile::new(agent_directory),
             engine,
             link: Mutex::default(),
             turns: Mutex::default(),
@@ -130,7 +130,7 @@ impl Spread {
                 failed.retain(|_, at| at.elapsed() < SPARE_PAUSE);
                 let spares = for_spares.borrow_and_update().spares.clone();
                 for name in spares {
-                    if failed.contains_key(&name) || !controller.has_room() {
+                    if failed.contains_key(&name) || !controller.has_space() {
                         continue;
                     }
                     let taken = self.take_spare(&name).await;
@@ -196,7 +196,7 @@ impl Spread {
                 // If a manager made the image, only its claim counts. Another image of that name on
                 // a worker must not keep a task from starting.
                 if let Some(naming) =
-                    naming.as_mut().filter(|naming| naming.rank == Rank::MadeOnManager)
+                    naming.as_mut().filter(|naming| naming.rank == Priority::MadeOnManager)
                 {
                     naming.claims.truncate(1);
                 }
@@ -336,7 +336,7 @@ impl Spread {
             }
             let naming = names::claims_to_pin(&self.link()?, &name).await.unwrap_or_default();
             // An old pull must not be mistaken for the registry's newest image.
-            match naming.filter(|naming| naming.rank != Rank::PulledOnManager) {
+            match naming.filter(|naming| naming.rank != Priority::PulledOnManager) {
                 None => Ok(None),
                 naming => names::decide(store, &name, naming, auth).await.map(Some),
             }
@@ -367,7 +367,7 @@ impl Spread {
                     // the registry is asked before a worker's claim is accepted.
                     let store = self.0.engine.image_store();
                     match naming.rank {
-                        shoal_model::images::Rank::MadeOnWorker => {
+                        shoal_model::messages::images::Priority::MadeOnWorker => {
                             names::decide(store, &name, Some(naming), None).await?.digest
                         }
                         _ => claimed,
@@ -451,10 +451,10 @@ impl Spread {
 
     /// Removes the unused build cache and then old releases, until the disk is at its low mark.
     /// Without a leader, all releases stay.
-    pub fn make_room(&self) -> BoxFuture<'_, ()> {
+    pub fn make_space(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let link = self.link().ok();
-            self.0.sweeper.make_room(link.as_ref(), &self.0.controller).await;
+            self.0.sweeper.make_space(link.as_ref(), &self.0.controller).await;
         })
     }
 

@@ -4,9 +4,9 @@ use super::board::{Ask, Board};
 use super::policy::{Course, Idle, Silence, course, stands, victim};
 use super::uploads::{Upload, Uploads};
 use shoal_model::NodeId;
-use shoal_model::digest::Digest;
-use shoal_model::images::{
-    DownloadPlan, ImagePeer, Need, PIECE_BYTES, Piece, PieceReply, Rank, RegistryUse,
+use shoal_model::image::digest::Digest;
+use shoal_model::messages::images::{
+    DownloadPlan, ImagePeer, Need, PIECE_BYTES, Piece, PieceReply, Priority, RegistryUse,
 };
 use std::time::Duration;
 
@@ -150,8 +150,8 @@ fn worker_does_not_profit_from_a_registry_fault() {
         ("r.example/web", Silence::Unreachable, false),
     ] {
         let name = name.parse().unwrap();
-        assert_eq!(stands(Rank::MadeOnWorker, &name, silence), expected, "{name} {silence:?}");
-        assert!(stands(Rank::Copy, &name, silence));
+        assert_eq!(stands(Priority::MadeOnWorker, &name, silence), expected, "{name} {silence:?}");
+        assert!(stands(Priority::Copy, &name, silence));
     }
 }
 

@@ -15,12 +15,12 @@ use shoal_engine::EngineHandle;
 use shoal_image::RegistryAuth;
 use shoal_image::share::{Intake, Inventory, Naming, Outline, Purpose, TakeError, Upstream};
 use shoal_model::NodeId;
-use shoal_model::digest::Digest;
-use shoal_model::error::chain;
-use shoal_model::images::{
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{
     DownloadPlan, DownloadState, ImageRequest, Piece, PieceReply, RegistryUse, STARVED_AFTER_MS,
 };
-use shoal_model::reference::Reference;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

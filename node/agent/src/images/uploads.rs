@@ -2,7 +2,7 @@
 
 use super::board::ASKED_PER_PEER_MAX;
 use shoal_model::NodeId;
-use shoal_model::images::{PIECE_BYTES, PieceHash, PieceReply};
+use shoal_model::messages::images::{PIECE_BYTES, PieceHash, PieceReply};
 use std::collections::VecDeque;
 
 /// The most concurrent uploads. Each shares its receiver's link with others, so fewer would leave

@@ -16,7 +16,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 pub(crate) use search::Search;
 use shoal_model::NodeRole;
-use shoal_model::session::{HELD_LEASE, ManagerMessage, NodeMessage, NodeVolumes};
+use shoal_model::messages::session::{HELD_LEASE, ManagerMessage, NodeMessage, NodeVolumes};
 use shoal_spawn::beat;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use super::Driver;
 use crate::runtime::Running;
 use shoal_model::Task;
-use shoal_model::lifecycle::{AnonymousVolume, Lifecycle};
+use shoal_model::spec::lifecycle::{AnonymousVolume, Lifecycle};
 use std::time::Duration;
 
 /// The shortest time between two searches for data in anonymous volumes. The time grows with the

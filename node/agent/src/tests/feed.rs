@@ -7,12 +7,12 @@ use crate::presence::SessionState;
 use crate::saved_network::SavedNetwork;
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_model::netstate::{
+use shoal_model::messages::netstate::{
     NetChange, NetFeedMessage, NetFeedRequest, NetKey, NetNetwork, NetProxy, NetRecord, NetState,
     NetUpdate,
 };
+use shoal_model::messages::session::{AssignmentsKind, ManagerMessage};
 use shoal_model::network::Subnets;
-use shoal_model::session::{AssignmentsKind, ManagerMessage};
 use shoal_model::{NetworkId, NodeId, TaskId, TaskState, Version};
 use shoal_transport::RpcStream;
 use std::collections::BTreeSet;
@@ -183,7 +183,7 @@ async fn applied(feed: &mut RpcStream) -> u64 {
         NetFeedRequest::Applied { version } => version.0,
         NetFeedRequest::Draining(_) => panic!("tasks that the leader has not asked for"),
         NetFeedRequest::Hello => panic!("a second hello"),
-        NetFeedRequest::Surveyed(_) => panic!("an answer without a survey"),
+        NetFeedRequest::Polled(_) => panic!("an answer without a poll"),
         NetFeedRequest::Suspects(_) => panic!("suspects without probes"),
         NetFeedRequest::Proxy(_) => panic!("a report without a proxy"),
     }

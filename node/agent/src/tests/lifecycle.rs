@@ -1,7 +1,7 @@
 //! The terms that the leader gives a task that lives as under Compose.
 
 use super::{Fixture, ID, task};
-use shoal_model::lifecycle::{StartGrace, TaskTerms};
+use shoal_model::spec::lifecycle::{StartGrace, TaskTerms};
 use shoal_model::{Task, TaskState};
 use std::time::Duration;
 use tokio::time::Instant;

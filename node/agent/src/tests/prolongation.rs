@@ -1,8 +1,8 @@
 //! Heartbeats beside a session whose messages take long to arrive.
 
 use super::{Fixture, Manager};
-use shoal_model::node::NodeDescription;
-use shoal_model::session::{LeaseProlonged, ManagerMessage, NodeMessage, ProlongLease};
+use shoal_model::cluster::node::NodeDescription;
+use shoal_model::messages::session::{LeaseProlonged, ManagerMessage, NodeMessage, ProlongLease};
 use std::time::Duration;
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use super::{Fixture, ID, Manager, task};
 use shoal_model::Task;
-use shoal_model::proof::{Proof, ProofTimes};
+use shoal_model::task::proof::{Proof, ProofTimes};
 use tokio::time::Instant;
 
 /// Starts the successor of a drain, which must serve for 2 s and then for 5 s.

@@ -3,7 +3,7 @@
 use super::{Fixture, ID, Manager, peer, task};
 use crate::clock::AgentClock as _;
 use shoal_model::cluster::SLOWDOWN_MAX;
-use shoal_model::session::{AssignmentsKind, ManagerMessage, NodeMessage};
+use shoal_model::messages::session::{AssignmentsKind, ManagerMessage, NodeMessage};
 use shoal_model::spec::OnPartition;
 use shoal_model::{Task, TaskState, Version};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The assignments of a cluster that was restored from a backup.
 
 use super::{Fixture, ID, Manager, task};
-use shoal_model::session::AssignmentsKind::{Complete, Incremental};
+use shoal_model::messages::session::AssignmentsKind::{Complete, Incremental};
 use shoal_model::spec::OnPartition;
 use shoal_model::task::VolumeAttachment;
 use shoal_model::volume::found::Standstill;

@@ -233,7 +233,7 @@ fn ports() {
         assert_eq!((running.ports.len(), running.ports[0].target), (1, 80));
         let chosen = running.ports[0].published;
         assert_ne!(chosen, 0);
-        // The next one can't have the same port, and the error names the holder.
+        // The next one can't have the same port, and the error names the port's owner.
         open.ports[0].published = chosen;
         let second = runtime.create(&open, 1, None).await.unwrap();
         let err = runtime.start(second).await.unwrap_err();

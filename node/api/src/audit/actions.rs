@@ -5,7 +5,7 @@
 
 use http::Method;
 use shoal_history::audit::Record;
-use shoal_model::audit::Noun;
+use shoal_model::cluster::audit::Noun;
 use shoal_wire::v1::PREFIX;
 use shoal_wire::v1::audit::AuditKind::{
     self, Copy, Log, Login, Read, Secret, Terminal, Tunnel, Write,

@@ -24,7 +24,7 @@ use http::header::CONTENT_TYPE;
 use shoal_history::audit::Record;
 use shoal_model::RecordedStack;
 use shoal_model::access::CredentialDigest;
-use shoal_model::audit::Noun;
+use shoal_model::cluster::audit::Noun;
 use shoal_wire::v1::audit::{AuditKind, AuditOutcome};
 use shoal_wire::v1::{ErrorCode, word};
 use std::net::SocketAddr;

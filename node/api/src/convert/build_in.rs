@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use shoal_build::{Attest, BuildOptions, CacheExport, KeepContainers, NamedContext, PLATFORMS_MAX};
 use shoal_engine::HostConfig;
 use shoal_image::RegistryAuth;
-use shoal_model::reference::registry_of_server;
+use shoal_model::image::reference::registry_of_server;
 use shoal_model::spec::Platform;
 use shoal_wire::docker::host as wire;
 use shoal_wire::docker::value::Labels;

@@ -29,8 +29,8 @@ pub(crate) fn accepts_label_routes(body: &wire::SwarmSpec) -> bool {
     body.labels_to_settings().is_ok() && body.shoal.traefik_reviewed == Some(true)
 }
 
-/// Reads the settings, and the authority that the user brings. Absent or zero fields keep their
-/// value from `base`, except for labels and external authorities.
+/// Reads the settings, and the CA that the user provides. Absent or zero fields keep their value
+/// from `base`, except for labels and external CAs.
 pub(crate) fn read_spec(
     mut body: wire::SwarmSpec,
     base: &ClusterSpec,
@@ -78,7 +78,7 @@ pub(crate) fn read_spec(
     non_zero(raft.heartbeat_tick, &mut spec.raft_ticks.heartbeat);
     non_zero(body.dispatcher.heartbeat_period / NS_PER_MS, &mut spec.heartbeat_period_ms);
     // Docker's client can set only the heartbeat period, and in Docker a node is down after three
-    // periods. So the lease and the down limit are raised to fit a long period.
+    // periods. So the lease and the node timeout are raised to fit a long period.
     if spec.lease_ms == base.lease_ms && spec.heartbeat_period_ms * 2 > spec.lease_ms {
         spec.lease_ms = spec.heartbeat_period_ms * 2;
         spec.down_limit_ms = spec.down_limit_ms.max(spec.heartbeat_period_ms * 3);

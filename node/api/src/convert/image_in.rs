@@ -6,7 +6,7 @@ use axum::extract::Request;
 use futures_util::TryStreamExt as _;
 use http::HeaderMap;
 use shoal_image::{Image, Reference, RegistryAuth};
-use shoal_model::reference::split_tag;
+use shoal_model::image::reference::split_tag;
 use shoal_model::spec::Platform;
 use shoal_wire::docker::image as wire;
 use tokio_util::io::StreamReader;

@@ -1,6 +1,9 @@
 //! Enums that the API and the model have with the same variants.
 
-use shoal_model::{node, schedule, service, spec};
+use shoal_model::cluster::node;
+use shoal_model::primitives::schedule;
+use shoal_model::service;
+use shoal_model::spec;
 use shoal_wire::docker as wire;
 
 /// An enum that has a counterpart on the other side of the API.
@@ -37,16 +40,16 @@ macro_rules! both_ways {
 both_ways!(spec::FailureAction, wire::service::FailureAction: Pause Continue Rollback);
 both_ways!(spec::UpdateOrder, wire::service::UpdateOrder: StopFirst StartFirst);
 both_ways!(shoal_model::stack::LossKind, shoal_wire::v1::stack::LossKind: LastRoute Data);
-both_ways!(shoal_model::host_path::BindData, wire::bind_rule::BindData: None One Each Shared);
+both_ways!(shoal_model::storage::host_path::BindData, wire::bind_rule::BindData: None One Each Shared);
 both_ways!(spec::EndpointMode, wire::service::EndpointMode: Vip DnsRoundRobin);
 both_ways!(spec::PublishMode, wire::service::PublishMode: Ingress Host);
 both_ways!(spec::RestartCondition, wire::task_spec::RestartCondition: None OnFailure Any);
 both_ways!(spec::OnPartition, wire::settings::OnPartition: Stop Keep);
 both_ways!(shoal_model::volume::Protection, wire::volume_policy::Protection:
-    Backups Schedule Rehearsals Copies Failover Apart OneWriter);
+    Backups Schedule RestoreTests Copies Failover Apart OneWriter);
 both_ways!(shoal_model::cluster::CloudMetadata, wire::settings::CloudMetadata: Closed Open);
-both_ways!(shoal_model::lifecycle::Lifecycle, wire::settings::Lifecycle: Swarm Compose);
-both_ways!(shoal_model::placement::Together, wire::settings::Together: Off Data Stack);
+both_ways!(shoal_model::spec::lifecycle::Lifecycle, wire::settings::Lifecycle: Swarm Compose);
+both_ways!(shoal_model::spec::placement::Together, wire::settings::Together: Off Data Stack);
 both_ways!(schedule::Overlap, wire::settings::Overlap: Skip Queue Replace);
 both_ways!(shoal_model::NodeRole, wire::node::NodeRole: Worker Manager);
 both_ways!(node::Availability, wire::node::Availability: Active Pause Drain);

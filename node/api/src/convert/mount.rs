@@ -3,7 +3,7 @@
 use crate::body::BodyPath;
 use crate::error::{ApiError, ApiResult};
 use shoal_engine::{ContainerMount, MountOptions, MountSource, Submounts};
-use shoal_model::mount::ImageMount;
+use shoal_model::spec::mount::ImageMount;
 use shoal_model::spec::{Mount, MountKind};
 use shoal_wire::docker::mount::{self as wire, MountType};
 use shoal_wire::docker::value::Driver;

@@ -4,7 +4,7 @@ use crate::time::rfc3339;
 use ipnet::IpNet;
 use shoal_engine::info::Endpoint as ShownEndpoint;
 use shoal_model::control::{NetworkView, NodeView};
-use shoal_model::netstate::{EndpointId, NetEndpoint, NetNetwork, NetState};
+use shoal_model::messages::netstate::{EndpointId, NetEndpoint, NetNetwork, NetState};
 use shoal_model::network::{AddressLease, Network, NetworkSpec, ServiceVip, Subnets};
 use shoal_model::spec::{PortConfig, PublishMode};
 use shoal_model::{ContainerId, Meta, NetworkId, NodeId, ServiceId};

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use shoal_engine::NetworkMode;
 use shoal_engine::info::Endpoint as ShownEndpoint;
 use shoal_model::control::{NetworkView, NodeView, ServiceView};
-use shoal_model::netstate::{EndpointId, NetEndpoint};
+use shoal_model::messages::netstate::{EndpointId, NetEndpoint};
 use shoal_model::network::{
     AddressLease, Endpoint, IpamConfig, Network, NetworkSpec, ServiceVip, Subnets,
 };

@@ -2,7 +2,7 @@
 
 use crate::body::BodyPath;
 use crate::error::ApiResult;
-use shoal_model::resources::{self as model, GenericResources, ResourceRequirements};
+use shoal_model::primitives::resources::{self as model, GenericResources, ResourceRequirements};
 use shoal_model::{Resources, Task, TaskSpec};
 use shoal_wire::docker::task_spec::{self as wire, GenericResource};
 use std::collections::BTreeMap;

@@ -2,12 +2,12 @@
 
 use crate::body::BodyPath;
 use crate::error::{ApiError, ApiResult};
-use shoal_model::route::{
-    BackendProtocol, ForwardAuth, Host, PathPrefix, RouteKey, RouteOptions, RouteSpec, RouteTls,
-};
-use shoal_model::route_options::{
+use shoal_model::route::options::{
     Compression, Cors, CountedBy, ErrorPages, PageSource, RateLimit, RequestHeader, Stage,
     StatusRange,
+};
+use shoal_model::route::{
+    BackendProtocol, ForwardAuth, Host, PathPrefix, RouteKey, RouteOptions, RouteSpec, RouteTls,
 };
 use shoal_wire::docker::route as wire;
 

@@ -3,13 +3,13 @@
 use super::mirror::Mirror as _;
 use super::{common, service_spec, task_spec};
 use crate::time::rfc3339;
-use shoal_model::automation::Note;
 use shoal_model::control::ServiceView;
 use shoal_model::network::ServiceVip;
-use shoal_model::placement::Rebalance;
-use shoal_model::route_defaults::Rules;
-use shoal_model::schedule::Run;
+use shoal_model::primitives::schedule::Run;
 use shoal_model::service::UpdateStatus;
+use shoal_model::service::automation::Note;
+use shoal_model::spec::placement::Rebalance;
+use shoal_model::spec::route_defaults::Rules;
 use shoal_model::spec::{FailureAction, UpdateConfig};
 use shoal_model::{Service, Timestamp};
 use shoal_wire::docker::labels::HasSettings as _;
@@ -155,7 +155,7 @@ pub(crate) fn write_rules(rules: Rules) -> wire::UpdateRules {
     }
 }
 
-/// A virtual address belongs to no subnet's link, so each is written as a block of one address.
+/// A virtual IP belongs to no subnet's link, so each is written as a block of one address.
 fn virtual_ips(vip: &ServiceVip) -> impl Iterator<Item = wire::VirtualIp> {
     let both = [Some(format!("{}/32", vip.ipv4)), vip.ipv6.map(|ipv6| format!("{ipv6}/128"))];
     both.into_iter()

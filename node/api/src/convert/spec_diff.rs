@@ -3,7 +3,7 @@
 use super::service_spec;
 use serde_json::Value;
 use shoal_model::network::NetworkSpec;
-use shoal_model::placement::AffinityKind;
+use shoal_model::spec::placement::AffinityKind;
 use shoal_model::{NetworkId, ServiceSpec};
 use shoal_wire::v1::plan::Change;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,12 +5,12 @@ use crate::task_list::Origin;
 use shoal_model::Service;
 use shoal_model::control::{
     CanaryHealth, CanaryView, MemberView, Phase, Running, ServiceProgress, StackChange,
-    StackSummary, StackView, TaskFailure, VersionProgress, VersionStanding,
+    StackSummary, StackView, TaskFailure, VersionProgress, VersionStatus,
 };
-use shoal_model::project_files::repository_of;
-use shoal_model::release::Release;
 use shoal_model::secret::{OnChange, SecretKind};
+use shoal_model::stack::release::Release;
 use shoal_model::stack::{Content, DeploymentState, Item, SecretData, StackVersion, Stage};
+use shoal_model::storage::uploaded_mount::repository_of;
 use shoal_wire::v1::progress;
 use shoal_wire::v1::stack::{self as wire, ChangeAction};
 
@@ -153,7 +153,7 @@ fn service(view: MemberView) -> wire::ServiceStatus {
     }
 }
 
-fn standing(standing: VersionStanding) -> wire::ServiceStanding {
+fn standing(standing: VersionStatus) -> wire::ServiceStanding {
     let runs = match standing.runs {
         Running::Unchanged => wire::RunningVersion::Unchanged,
         Running::Previous => wire::RunningVersion::Previous,

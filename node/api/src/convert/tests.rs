@@ -9,11 +9,11 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use shoal_engine::info::{Endpoint, NetworkSettings, PublishedPort};
 use shoal_engine::{ContainerConfig, ContainerInfo, ContainerState, ContainerStatus, NetworkMode};
+use shoal_model::cluster::node::{ManagerStatus, NodeDescription};
 use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
 use shoal_model::control::{NodeView, ServiceView};
 use shoal_model::network::NetworkAttachment;
 use shoal_model::network::NetworkSpec;
-use shoal_model::node::{ManagerStatus, NodeDescription};
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::{
     Healthcheck, Mount, MountKind, OnPartition, PortConfig, PublishMode, UpdateOrder,
@@ -172,25 +172,25 @@ fn full_service() -> ServiceSpec {
     let mut spec = service_spec(body);
     spec.on_partition = Some(OnPartition::Stop);
     spec.down_limit_ms = Some(4_500);
-    let affinity = |kind, label: Option<&str>| shoal_model::placement::Affinity {
+    let affinity = |kind, label: Option<&str>| shoal_model::spec::placement::Affinity {
         kind,
         service: "db".to_owned(),
         label: label.map(str::to_owned),
         is_preference: label.is_some(),
     };
     spec.affinities = vec![
-        affinity(shoal_model::placement::AffinityKind::Near, Some("zone")),
-        affinity(shoal_model::placement::AffinityKind::Apart, None),
+        affinity(shoal_model::spec::placement::AffinityKind::Near, Some("zone")),
+        affinity(shoal_model::spec::placement::AffinityKind::Apart, None),
     ];
     (spec.auto_rebalance, spec.rebalance_after_ms) = (true, Some(90_000));
     spec.has_rollback = true;
     spec.update_deadline_ms = Some(0);
-    spec.together = shoal_model::placement::Together::Data;
+    spec.together = shoal_model::spec::placement::Together::Data;
     spec.drain_timeout_ms = Some(45_000);
     let probe =
-        shoal_model::probe::Probe { check: "tcp:1".into(), retries: 2, ..Default::default() };
+        shoal_model::spec::probe::Probe { check: "tcp:1".into(), retries: 2, ..Default::default() };
     spec.task.liveness =
-        Some(shoal_model::probe::Probe { start_period_ms: 1_500, ..probe.clone() });
+        Some(shoal_model::spec::probe::Probe { start_period_ms: 1_500, ..probe.clone() });
     spec.task.readiness = Some(probe);
     spec.task.container.privileged = true;
     spec.task.container.cloud_metadata = true;

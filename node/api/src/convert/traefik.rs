@@ -4,7 +4,7 @@ use crate::body::BodyPath;
 use crate::error::ApiResult;
 use shoal_model::ClusterSpec;
 use shoal_model::control::LabelRouteChange;
-use shoal_model::traefik::{EntryPoint, LabelRoute, TraefikSettings};
+use shoal_model::route::traefik::{EntryPoint, LabelRoute, TraefikSettings};
 use shoal_wire::docker::settings::ClusterSettings;
 use shoal_wire::v1::plan::Change;
 

@@ -1,10 +1,10 @@
 //! Reads and writes the variables of a stack.
 
 use shoal_model::cluster::Redacted;
-use shoal_model::stack::{Content, Item};
-use shoal_model::variables::{
+use shoal_model::stack::variables::{
     Filling, SecretPiece, TakenVariables, TextPiece, VariableKey, VariableState, VariablesView,
 };
+use shoal_model::stack::{Content, Item};
 use shoal_wire::v1::variables as wire;
 
 /// What a deployment stores, and the items that its version keeps.

@@ -5,11 +5,12 @@ use crate::body::BodyPath;
 use crate::error::ApiResult;
 use crate::time::rfc3339;
 use shoal_model::control::{NodeView, ServiceView};
-use shoal_model::schedule::{Overlap, Schedule};
+use shoal_model::primitives::schedule::{Overlap, Schedule};
+use shoal_model::primitives::zone::Zone;
+use shoal_model::volume::catalog::Inventory;
 use shoal_model::volume::checks::Attempt;
-use shoal_model::volume::ledger::Inventory;
 use shoal_model::volume::policy::{COPY_EVERY_DEFAULT, PAUSE_MAX_DEFAULT, SECRET_DEFAULT};
-use shoal_model::volume::rehearsal::{FailedRehearsal, Proof};
+use shoal_model::volume::restore_test::{FailedRehearsal, Proof};
 use shoal_model::volume::status::{
     BackupRecord, Backups, Failure, FormerData, Outcome, StandbyCopy,
 };
@@ -17,7 +18,6 @@ use shoal_model::volume::{
     BackupPolicy, CopyPolicy, DataSource, Fate, Layout, Operation, Repository, Retention, SlotKey,
     Snapshots, Step, VolumePolicy,
 };
-use shoal_model::zone::Zone;
 use shoal_model::{Node, NodeId, NodeState, Service, ServiceId, Timestamp, Volume, VolumeId};
 use shoal_wire::docker::volume_policy as settings;
 use shoal_wire::go::non_empty;
@@ -70,8 +70,8 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         problem: it.problem.clone(),
     };
     let status = &volume.status;
-    let rehearsals = &status.rehearsals;
-    let obstacle = status.failover_verdict.clone().and_then(Result::err);
+    let restore_tests = &status.restore_tests;
+    let obstacle = status.failover_outcome.clone().and_then(Result::err);
     wire::Volume {
         id: volume.id.to_string(),
         node_id: volume.node_id.to_string(),
@@ -93,7 +93,7 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         size_bytes: status.size_bytes,
         policy: write_policy(&volume.policy),
         copies: status.copies.iter().map(copy).collect(),
-        failover_armed: status.failover_verdict == Some(Ok(())),
+        failover_armed: status.failover_outcome == Some(Ok(())),
         failover_obstacle: obstacle.map(|err| err.message),
         unseen_failover_at: status.unseen_failover.as_ref().map(|failover| rfc3339(failover.at)),
         shortages: status
@@ -104,12 +104,12 @@ pub(crate) fn write(volume: Volume, around: Option<&Surroundings>, now: Timestam
         running_backup: status.backups.wanted.map(|id| id.to_string()),
         last_backup: status.backups.last_success.as_ref().map(write_backup),
         failed_backup: status.backups.last_failure.as_ref().map(write_failure),
-        running_rehearsal: rehearsals.running.as_ref().map(|running| running.id.to_string()),
-        last_rehearsal: rehearsals
+        running_rehearsal: restore_tests.running.as_ref().map(|running| running.id.to_string()),
+        last_rehearsal: restore_tests
             .last_success
             .as_ref()
             .map(|it| write_proof(&volume, it, name(it.node_id))),
-        failed_rehearsal: rehearsals.last_failure.as_ref().map(write_failed_rehearsal),
+        failed_rehearsal: restore_tests.last_failure.as_ref().map(write_failed_restore_test),
         checks: write_checks(&status.backups),
         operation: status
             .operation
@@ -133,20 +133,20 @@ fn write_former(former: &FormerData, node: String) -> wire::FormerData {
         node,
         epoch: former.epoch,
         kept: former.fate == Fate::Keep,
-        name: former.aside_as.clone(),
+        name: former.retained_as.clone(),
     }
 }
 
-/// The data that the volumes have set aside for good, and what the nodes have found beyond that.
+/// The retained volumes that the cluster has on record, and any others that the nodes have found.
 pub(crate) fn write_set_aside(volumes: &[Volume], nodes: &[NodeView]) -> Vec<wire::SetAsideData> {
     let by_id: BTreeMap<_, _> = volumes.iter().map(|volume| (volume.id, volume)).collect();
     let names: BTreeMap<_, _> =
         nodes.iter().map(|view| (view.node.id, view.node.display_name())).collect();
     let mut all = BTreeMap::new();
     let mut add =
-        |node_id: NodeId, name: &String, stamp: Option<(VolumeId, u64)>, at: Option<Timestamp>| {
-            let volume = stamp.and_then(|(id, _)| by_id.get(&id));
-            let epoch = stamp.map(|(_, epoch)| epoch);
+        |node_id: NodeId, name: &String, marker: Option<(VolumeId, u64)>, at: Option<Timestamp>| {
+            let volume = marker.and_then(|(id, _)| by_id.get(&id));
+            let epoch = marker.map(|(_, epoch)| epoch);
             let data = wire::SetAsideData {
                 node_id: node_id.to_string(),
                 node: names.get(&node_id).cloned().unwrap_or_else(|| node_id.to_string()),
@@ -163,12 +163,12 @@ pub(crate) fn write_set_aside(volumes: &[Volume], nodes: &[NodeView]) -> Vec<wir
         for found in
             node.data.strays.iter().filter(|found| !in_use.contains(&(node.id, &found.name)))
         {
-            add(node.id, &found.name, found.stamp, None);
+            add(node.id, &found.name, found.marker, None);
         }
     }
     for volume in volumes {
         for former in volume.status.former.iter().filter(|former| former.fate == Fate::Keep) {
-            let Some(name) = &former.aside_as else { continue };
+            let Some(name) = &former.retained_as else { continue };
             add(former.node_id, name, Some((volume.id, former.epoch)), former.replaced_at);
         }
     }
@@ -185,13 +185,13 @@ pub(crate) fn write_attempt(Attempt { id, at, reason }: &Attempt) -> wire::Faile
 
 pub(crate) fn write_checks(backups: &Backups) -> wire::RepositoryChecks {
     let checks = &backups.checks;
-    let inventory = backups.ledger.as_ref().map(|ledger| &ledger.inventory);
+    let inventory = backups.catalog.as_ref().map(|catalog| &catalog.inventory);
     let last = checks.last.as_ref().map(|record| wire::FinishedCheck {
         id: record.id.to_string(),
         at: rfc3339(record.at),
-        part: record.verdict.share.number,
-        parts: record.verdict.share.of,
-        damage: record.verdict.damage.clone(),
+        part: record.result.share.number,
+        parts: record.result.share.of,
+        damage: record.result.damage.clone(),
     });
     let failed = checks.last_failure.as_ref().map(write_attempt);
     wire::RepositoryChecks {
@@ -234,7 +234,7 @@ fn write_proof(volume: &Volume, proof: &Proof, node: String) -> restore::PassedR
     }
 }
 
-fn write_failed_rehearsal(failure: &FailedRehearsal) -> restore::FailedRehearsal {
+fn write_failed_restore_test(failure: &FailedRehearsal) -> restore::FailedRehearsal {
     let FailedRehearsal { id, at, reason } = failure;
     restore::FailedRehearsal { id: id.to_string(), at: rfc3339(*at), reason: reason.clone() }
 }

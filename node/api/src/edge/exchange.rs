@@ -36,7 +36,7 @@ const STOP_GRACE: Duration = Duration::from_secs(1);
 const CLUSTER_PATHS: [&str; 9] =
     ["configs", "info", "networks", "nodes", "secrets", "services", "shoal", "swarm", "tasks"];
 
-/// Answers a request, or tells the client why there is no room for it.
+/// Answers a request, or tells the client why the server has no capacity for it.
 pub(crate) type Answer =
     Arc<dyn Fn(ApiResult<Request>) -> BoxFuture<'static, Response> + Send + Sync>;
 

@@ -26,7 +26,7 @@ use tokio::sync::mpsc;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
 /// The most TLS clients that have not shown a certificate yet. Beyond that the oldest is dropped,
-/// so strangers can't use up descriptors.
+/// so unauthenticated clients can't use up descriptors.
 const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const SOCKET_MODE: u32 = 0o660;
@@ -71,7 +71,7 @@ fn failed(action: &'static str, address: &str) -> impl Fn(io::Error) -> BindErro
 /// The PEM files of a server that demands client certificates.
 #[derive(Debug, Clone)]
 pub struct TlsFiles {
-    /// The authorities whose clients are let in.
+    /// The CAs whose clients are let in.
     pub authority: PathBuf,
     pub certificate: PathBuf,
     pub key: PathBuf,
@@ -237,10 +237,10 @@ fn bind(
     mode: u32,
 ) -> Result<(UnixListener, SocketFile), BindError> {
     let failed = &failed("listen on", &socket.to_string_lossy());
-    // The keeper is asked before the check whether the socket is in use: if the last daemon was
-    // killed, the keeper frees the path before it answers.
+    // `socket-keeper` is queried before checking whether the socket is in use: if the last daemon
+    // was killed, that process frees the path before it answers.
     let kept = socket_keeper::take(socket).unwrap_or_else(|err| {
-        tracing::warn!(%err, path = %socket.display(), "failed to get the socket from its keeper");
+        tracing::warn!(%err, path = %socket.display(), "failed to get the socket from `socket-keeper`");
         None
     });
     if std::os::unix::net::UnixStream::connect(socket).is_ok() {

@@ -9,8 +9,8 @@ use crate::caller::Caller;
 use shoal_engine::info::{Health, VolumeInfo};
 use shoal_engine::{ContainerConfig, ContainerInfo, Event, EventType, HostConfig, LogConfig};
 use shoal_model::Labels;
+use shoal_model::control::redact::{Redact as _, hidden};
 use shoal_model::control::{ControlResponse, WatchEvent};
-use shoal_model::redact::{Redact as _, hidden};
 use shoal_wire::docker::system::SwarmInfo;
 use shoal_wire::v1::status::Status;
 use std::collections::BTreeMap;
@@ -19,8 +19,8 @@ use std::sync::Arc;
 /// The attribute of a service's event that says why the leader has changed it.
 const REASON_ATTRIBUTE: &str = "reason";
 
-/// A value of this node that has a redacted form for read-only callers. [`shoal_model::redact`]
-/// redacts the values that come from the managers.
+/// A value of this node that has a redacted form for read-only callers.
+/// [`shoal_model::control::redact`] redacts the values that come from the managers.
 pub(crate) trait Redact {
     fn redacted(self) -> Self;
 }
@@ -77,7 +77,7 @@ pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
 
 impl Redact for WatchEvent {
     fn redacted(self) -> Self {
-        shoal_model::redact::Redact::redacted(self)
+        shoal_model::control::redact::Redact::redacted(self)
     }
 }
 

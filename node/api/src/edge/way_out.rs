@@ -1,9 +1,9 @@
 //! Words the refusal of a caller whose role is too low for a route. Nothing here decides whether a
 //! request is refused.
 //!
-//! The route table knows only that a role is lacking in every stack. The way out is more exact:
-//! another command, or a grant for the stack that the request is about. It never tells a hidden
-//! object from an unknown one.
+//! The route table knows only that a role is lacking in every stack. The suggested fix is more
+//! specific: another command, or a grant for the stack that the request is about. It never tells a
+//! hidden object from an unknown one.
 
 use crate::asked::Asked;
 use crate::caller::Audience;

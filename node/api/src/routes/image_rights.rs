@@ -1,5 +1,5 @@
 //! Which images a caller who is not an admin may build and see. See
-//! docs/reference/images-of-stacks.md.
+//! docs/reference/deployer-images.md.
 //!
 //! Builds and images never pass through the leader, so their routes ask here.
 
@@ -13,8 +13,8 @@ use shoal_image::{Image, Reach, Reference};
 use shoal_model::access::Role;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::control::request::{ListAllowances, MayBuild};
+use shoal_model::image::stack_images::{self, BuildScope, REGISTRY, parse_unambiguous, stack_of};
 use shoal_model::rpc::RpcError;
-use shoal_model::stack_images::{self, BuildScope, REGISTRY, parse_unambiguous, stack_of};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +23,7 @@ const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The most images that the stacks of one deployer may have on a node. A node announces at most
 /// `HOLDINGS_MAX` images to its cluster, and other users' images must fit too.
-const IMAGES_MAX: usize = shoal_model::images::HOLDINGS_MAX / 4;
+const IMAGES_MAX: usize = shoal_model::messages::images::HOLDINGS_MAX / 4;
 
 /// Whether the caller is kept to the images of its stacks.
 pub(super) fn is_confined(api: &Api) -> bool {
@@ -81,7 +81,7 @@ pub(super) async fn build_stack(
 
 /// Refuses a further image with so many `names` to a confined caller whose stacks have their share
 /// on this node. An image counts once for each of its names.
-pub(super) fn require_room(api: &Api, names: usize) -> ApiResult<()> {
+pub(super) fn require_space(api: &Api, names: usize) -> ApiResult<()> {
     if !is_confined(api) {
         return Ok(());
     }
@@ -94,7 +94,7 @@ pub(super) fn require_room(api: &Api, names: usize) -> ApiResult<()> {
         return Ok(());
     }
     Err(ApiError::bad_request(format!(
-        "your stacks would have over {most} images on this node, a deployer's share: wait until \
+        "your stacks would have over {most} images on this node, a deployer's quota: wait until \
          unused ones are removed, or an admin can remove some there with `shoal image rm`"
     )))
 }

@@ -11,6 +11,7 @@ use shoal_api::{
     LocalState, StatusOps,
 };
 use shoal_model::access::{Actor, Authenticated, CredentialDigest, LoginRefusal};
+use shoal_model::cluster::node::{ManagerStatus, NodeDescription};
 use shoal_model::cluster::{JoinSecret, Redacted, RootCa};
 use shoal_model::control::request::{
     CreateNetwork, CreateService, FindNetwork, FindNode, FindService, GetNetwork, GetNode,
@@ -21,7 +22,6 @@ use shoal_model::control::{
     only_match,
 };
 use shoal_model::network::{Network, NetworkSpec, Subnets};
-use shoal_model::node::{ManagerStatus, NodeDescription};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
 use shoal_model::{
     Availability, Cluster, ClusterSpec, Meta, NetworkId, Node, NodeId, NodeRole, NodeSpec,
@@ -454,15 +454,15 @@ impl ImageOps for FakeCluster {
         Err(RpcError::new(ErrorCode::Unavailable, "there is no other node"))
     }
 
-    async fn needs(&self) -> Result<shoal_model::images::Needs, RpcError> {
-        Ok(shoal_model::images::Needs::default())
+    async fn needs(&self) -> Result<shoal_model::messages::images::Needs, RpcError> {
+        Ok(shoal_model::messages::images::Needs::default())
     }
 
     async fn second_copy(
         &self,
         _: shoal_model::ServiceId,
-    ) -> Result<shoal_model::images::SecondCopy, RpcError> {
-        Ok(shoal_model::images::SecondCopy::Done)
+    ) -> Result<shoal_model::messages::images::SecondCopy, RpcError> {
+        Ok(shoal_model::messages::images::SecondCopy::Done)
     }
 }
 

@@ -1,5 +1,5 @@
 //! The few LLB definitions that buildx sends: a result of ours, a repository, a download, or a
-//! folder of a repository.
+//! directory of a repository.
 
 use shoal_buildkit::grpc::{Result, Status};
 use shoal_buildkit::proto::pb::{self, Op, SourceOp, file_action, op};
@@ -64,7 +64,7 @@ impl Definition {
     /// The meaning after one more operation, which must be a copy into an empty root.
     fn copied(self, operation: Option<op::Op>) -> Result<Self> {
         let Some(op::Op::File(file)) = operation else { return Err(refusal()) };
-        let folder = match file.actions.as_slice() {
+        let directory = match file.actions.as_slice() {
             [
                 pb::FileAction {
                     input: NO_INPUT,
@@ -74,11 +74,14 @@ impl Definition {
             ] if copy.dest == "/" => &copy.src,
             _ => return Err(refusal()),
         };
-        match (self, folder.trim_matches('/')) {
+        match (self, directory.trim_matches('/')) {
             (whole @ Self::Remote(_), "" | ".") => Ok(whole),
-            (Self::Remote(url), folder) if url.contains('#') => {
-                let has_folder = url.rsplit('#').next().is_some_and(|end| end.contains(':'));
-                Ok(Self::Remote(format!("{url}{}{folder}", if has_folder { '/' } else { ':' })))
+            (Self::Remote(url), directory) if url.contains('#') => {
+                let has_directory = url.rsplit('#').next().is_some_and(|end| end.contains(':'));
+                Ok(Self::Remote(format!(
+                    "{url}{}{directory}",
+                    if has_directory { '/' } else { ':' }
+                )))
             }
             _ => Err(refusal()),
         }

@@ -15,7 +15,7 @@ use shoal_dockerfile::{Dockerfile, Finding, Instruction, Keyword};
 use shoal_engine::StdStream;
 use shoal_image::{LayerState, sha256};
 use shoal_model::Timestamp;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -5,8 +5,8 @@ use super::setting::{
 };
 use crate::options::DaemonOptions;
 use serde_json::Value;
-use shoal_model::container::Rlimit;
 use shoal_model::spec::Ulimit;
+use shoal_model::spec::container::Rlimit;
 
 pub(super) const TABLE: &[Setting] = &[
     one("cgroup-parent")

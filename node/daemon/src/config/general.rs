@@ -4,7 +4,7 @@ use super::setting::{
     Outcome, Setting, ValueError, either, many, map, one, pair, parse, push, set, some, switch,
 };
 use crate::options::{DaemonOptions, Host};
-use shoal_model::resources::{GENERIC_RESOURCES_MAX, GenericResource, is_generic_kind};
+use shoal_model::primitives::resources::{GENERIC_RESOURCES_MAX, GenericResource, is_generic_kind};
 use shoal_overlay_net::WireGuardChoice;
 use std::net::ToSocketAddrs as _;
 use std::num::{NonZeroU16, NonZeroU32};

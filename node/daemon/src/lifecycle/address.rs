@@ -1,4 +1,4 @@
-//! Addresses that users write, and the one that others reach this machine at.
+//! Parses the addresses that users give, and chooses this machine's advertised address.
 
 use crate::options::NodeOptions;
 use nix::ifaddrs::InterfaceAddress;
@@ -116,8 +116,8 @@ pub(crate) fn parse(text: &str, default_port: u16) -> Result<SocketAddr, Address
     }
 }
 
-/// Whether an IPv6 address has a /128 prefix, as a floating address has. The order alone does not
-/// find an interface's main address, because the kernel lists the newest first.
+/// Whether an IPv6 address has a /128 prefix, as a floating IP has. The order alone does not find
+/// an interface's main address, because the kernel lists the newest first.
 fn is_single(interface: &InterfaceAddress) -> bool {
     let mask = interface.netmask.as_ref().and_then(|mask| mask.as_sockaddr_in6());
     mask.is_some_and(|mask| mask.ip().to_bits() == u128::MAX)

@@ -1,4 +1,5 @@
-//! Keeps this machine out of the cluster while another one is its node.
+//! Keeps this machine out of the cluster while another machine has the same node identity, as after
+//! cloning a virtual machine.
 //!
 //! A clone has every key of its original, so peers can't tell the two apart. The clone itself
 //! therefore holds back: a machine that finds itself at a new address asks before it starts
@@ -14,11 +15,11 @@ use futures_util::FutureExt as _;
 use futures_util::future::{join_all, select_ok};
 use shoal_agent::disk::AgentRecord;
 use shoal_agent::runtime::ContainerPhase;
-use shoal_model::clones::{Admission, AdmitMachine};
-use shoal_model::error::chain;
-use shoal_model::id::BootId;
+use shoal_model::cluster::clones::{Admission, AdmitMachine};
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::primitives::error::chain;
+use shoal_model::primitives::id::BootId;
 use shoal_model::rpc::Method;
-use shoal_model::session::ManagerPeer;
 use shoal_transport::{Expect, call};
 use std::future::pending;
 use std::net::{IpAddr, SocketAddr};
@@ -30,7 +31,7 @@ use tokio::time::{Instant, sleep};
 const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
 /// How long a machine at a new address goes on asking if nobody answers.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// The pause between two questions of a machine that has no verdict yet.
+/// The pause between two queries of a machine that does not yet know whether it is a clone.
 const UNDECIDED_PAUSE: Duration = Duration::from_millis(250);
 /// The pause between two questions of a machine that is kept out.
 const KEPT_OUT_PAUSE: Duration = Duration::from_secs(1);
@@ -39,13 +40,13 @@ const ADDRESS_PERIOD: Duration = Duration::from_secs(4);
 /// If the session with the leader lasts this long after the machine has lost its address, it must
 /// be running from the new address.
 const SESSION_PROOF: Duration = Duration::from_secs(30);
-/// How long a node keeps watching its former address. The hosting provider gives that address to a
-/// stranger sooner or later.
+/// How long a node keeps watching its former address. The hosting provider gives that address to
+/// another customer sooner or later.
 const FORMER_ADDRESS_KEPT: Duration = Duration::from_secs(3_600);
 
 /// What has become known about this machine.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum MachineVerdict {
+pub(super) enum MachineOutcome {
     /// A leader accepts this machine as the node at a new address: the machine's own address on its
     /// route to the given one.
     Moved(IpAddr),
@@ -90,14 +91,14 @@ pub(super) async fn check_start(
     record.mark
 }
 
-/// Waits for a verdict that changes something for a machine in this state.
-pub(super) async fn next_verdict(node: &Context, state: &State) -> MachineVerdict {
+/// Waits for a clone check result that affects a machine in this state.
+pub(super) async fn next_outcome(node: &Context, state: &State) -> MachineOutcome {
     match state {
         State::Active(member, _) => tokio::select! {
             biased;
-            () = member.agent.refused_as_clone() => MachineVerdict::Refused,
-            ip = named_address(node) => MachineVerdict::Placed(ip),
-            verdict = verdict_on_address(node, member) => verdict,
+            () = member.agent.refused_as_clone() => MachineOutcome::Refused,
+            ip = named_address(node) => MachineOutcome::Placed(ip),
+            outcome = outcome_on_address(node, member) => outcome,
         },
         State::KeptOut(ports, record) => loop {
             // The tasks are stopped first, because the leader takes a request for admission as
@@ -106,7 +107,7 @@ pub(super) async fn next_verdict(node: &Context, state: &State) -> MachineVerdic
                 && let Some(Admission::Granted { addr }) =
                     ask_leader(node, &**ports, record, false).await
             {
-                return MachineVerdict::Chosen(addr);
+                return MachineOutcome::Chosen(addr);
             }
             sleep(KEPT_OUT_PAUSE).await;
         },
@@ -127,20 +128,20 @@ async fn named_address(node: &Context) -> IpAddr {
     }
 }
 
-async fn verdict_on_address(node: &Context, member: &Member) -> MachineVerdict {
+async fn outcome_on_address(node: &Context, member: &Member) -> MachineOutcome {
     let Ok(Some(record)) = NodeRecord::load(&node.options.data_root) else {
         return pending().await;
     };
     tokio::select! {
         biased;
-        verdict = watch_former_address(node, member, record.former) => verdict,
-        verdict = watch_address(node, member, &record) => verdict,
+        outcome = watch_former_address(node, member, record.former) => outcome,
+        outcome = watch_address(node, member, &record) => outcome,
     }
 }
 
-/// Waits for a verdict on a machine that has started at a new address without an answer from the
-/// cluster, or whose address changes while it runs.
-async fn watch_address(node: &Context, member: &Member, record: &NodeRecord) -> MachineVerdict {
+/// Waits for the result of the clone check for a machine that has started at a new address without
+/// an answer from the cluster, or whose address changes while it runs.
+async fn watch_address(node: &Context, member: &Member, record: &NodeRecord) -> MachineOutcome {
     // If the record's listen address is one that the machine has lost, the ports were opened on
     // another address.
     let listen = record.listen.ip();
@@ -150,32 +151,32 @@ async fn watch_address(node: &Context, member: &Member, record: &NodeRecord) -> 
     let mut patience = Duration::ZERO;
     loop {
         if node.has_moved(record) {
-            let verdict = tokio::select! {
+            let outcome = tokio::select! {
                 biased;
-                verdict = await_answer(node, member, record) => Some(verdict),
-                verdict = await_silence(node, record, patience) => verdict,
+                outcome = await_answer(node, member, record) => Some(outcome),
+                outcome = await_silence(node, record, patience) => outcome,
             };
-            if let Some(verdict) = verdict {
-                return verdict;
+            if let Some(outcome) = outcome {
+                return outcome;
             }
         } else if is_misplaced {
-            return MachineVerdict::Placed(record.advertise.ip());
+            return MachineOutcome::Placed(record.advertise.ip());
         }
         patience = SILENCE_MAX;
         shoal_spawn::beat::pause(ADDRESS_PERIOD).await;
     }
 }
 
-async fn await_answer(node: &Context, member: &Member, record: &NodeRecord) -> MachineVerdict {
+async fn await_answer(node: &Context, member: &Member, record: &NodeRecord) -> MachineOutcome {
     let began = Instant::now();
     loop {
         match (ask_anybody(node, &*member.ports, record).await, member.leader_addr()) {
-            (Some(Admission::Refused), _) => return MachineVerdict::Refused,
-            (Some(Admission::Granted { addr }), _) => return MachineVerdict::Moved(addr),
+            (Some(Admission::Refused), _) => return MachineOutcome::Refused,
+            (Some(Admission::Granted { addr }), _) => return MachineOutcome::Moved(addr),
             // The leader's version is too old to answer `AdmitMachine`, so the lasting session
             // counts as its consent.
             (None, Some(leader)) if began.elapsed() > SESSION_PROOF => {
-                return MachineVerdict::Moved(leader.ip());
+                return MachineOutcome::Moved(leader.ip());
             }
             (Some(Admission::Pending) | None, _) => sleep(UNDECIDED_PAUSE).await,
         }
@@ -188,7 +189,7 @@ async fn await_silence(
     node: &Context,
     record: &NodeRecord,
     patience: Duration,
-) -> Option<MachineVerdict> {
+) -> Option<MachineOutcome> {
     let began = Instant::now();
     // An advertised NAT address may still lead to this machine. The node's own leader then answers
     // there, so it is always given time for that.
@@ -199,7 +200,7 @@ async fn await_silence(
             && began.elapsed() >= patience
             && relocation::is_unopposed(node, record).await
         {
-            return Some(MachineVerdict::Unopposed(ip));
+            return Some(MachineOutcome::Unopposed(ip));
         }
         sleep(UNDECIDED_PAUSE).await;
     }
@@ -211,7 +212,7 @@ async fn watch_former_address(
     node: &Context,
     member: &Member,
     former: Option<FormerAddress>,
-) -> MachineVerdict {
+) -> MachineOutcome {
     let Some(FormerAddress { addr, is_presumed_off }) = former else { return pending().await };
     let began = Instant::now();
     let pause = || sleep((began.elapsed() / 10).clamp(UNDECIDED_PAUSE, ADDRESS_PERIOD));
@@ -224,43 +225,43 @@ async fn watch_former_address(
     let watching = async {
         while !node.has_address(addr.ip()) {
             if is_presumed_off && ask_original(node, &*member.ports, addr).await.is_some() {
-                return MachineVerdict::Refused;
+                return MachineOutcome::Refused;
             }
             pause().await;
         }
-        MachineVerdict::Placed(addr.ip())
+        MachineOutcome::Placed(addr.ip())
     };
     tokio::select! {
         biased;
-        verdict = watching => verdict,
-        () = calling => MachineVerdict::Settled,
+        outcome = watching => outcome,
+        () = calling => MachineOutcome::Settled,
     }
 }
 
-/// Acts on a verdict about the address of an active node. If the node has to start again for that,
-/// it is then [`State::Pending`], and its tasks run on.
+/// Acts on the result of the clone check for the address of an active node. If the node has to
+/// start again for that, it is then [`State::Pending`], and its tasks run on.
 pub(super) async fn settle_address(
     node: &Context,
     mut record: NodeRecord,
-    verdict: MachineVerdict,
+    outcome: MachineOutcome,
 ) {
     let before = record.advertise;
-    match verdict {
-        MachineVerdict::Moved(peer) => follow_machine(node, &mut record, peer),
-        MachineVerdict::Unopposed(ip) => {
+    match outcome {
+        MachineOutcome::Moved(peer) => follow_machine(node, &mut record, peer),
+        MachineOutcome::Unopposed(ip) => {
             relocation::move_to(node, &mut record, ip);
             let is_alone = node.state.manager().is_some_and(|it| it.managers().len() == 1);
             record.former.iter_mut().for_each(|former| former.is_presumed_off = is_alone);
             record.moved_at = is_alone.then(|| node.machine.wall_clock().now());
         }
-        MachineVerdict::Placed(ip) => {
+        MachineOutcome::Placed(ip) => {
             relocation::move_to(node, &mut record, ip);
             record.moved_at = None;
         }
-        MachineVerdict::Settled => record.former = None,
-        MachineVerdict::Refused | MachineVerdict::Chosen(_) => return,
+        MachineOutcome::Settled => record.former = None,
+        MachineOutcome::Refused | MachineOutcome::Chosen(_) => return,
     }
-    let must_restart = record.advertise != before || matches!(verdict, MachineVerdict::Placed(_));
+    let must_restart = record.advertise != before || matches!(outcome, MachineOutcome::Placed(_));
     if note(node, &record) && must_restart {
         if node.state.get().member().is_some_and(|member| member.leader_addr().is_some()) {
             member::announce_restart(node).await;
@@ -403,7 +404,7 @@ async fn known_managers(node: &Context, record: &NodeRecord) -> Vec<ManagerPeer>
     if let Some(member) = node.state.get().member() {
         return member.managers();
     }
-    let disk = node.machine.agent_disk(&node.files.agent_folder());
+    let disk = node.machine.agent_disk(&node.files.agent_directory());
     let known = AgentRecord::load(&*disk).await.unwrap_or_default().managers;
     if known.is_empty() { record.managers.clone() } else { known }
 }

@@ -5,7 +5,7 @@ use super::keys::SealError;
 use super::record::RecordError;
 use crate::machine::PortError;
 use shoal_manager::manager::{ManagerError, RecoveryError};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_raft::OpenError;
 use shoal_transport::CallError;
@@ -55,17 +55,17 @@ impl LifecycleError {
     pub(super) fn way_back(&self) -> &'static str {
         match self {
             Self::Files(FilesError::Damaged { .. } | FilesError::Unusable { .. }) => {
-                ". If you have a copy of the folder `certs`, put it back and restart the daemon; with autolock the \
-                 key is in `keys.sealed` there. Otherwise join the cluster again with `shoal join`. If the key is \
-                 lost, that makes a new node and stops the tasks here: then remove the old node with `shoal node rm`, \
-                 and take the data of each volume over with `shoal volume adopt`"
+                ". If you have a copy of the directory `certs`, restore it and restart the \
+                 daemon; with autolock the key is in `keys.sealed` there. Otherwise join the \
+                 cluster again with `shoal join`. If the key is lost, joining creates a new node \
+                 and stops the tasks here: then remove the old node with `shoal node rm`, and \
+                 take the data of each volume over with `shoal volume adopt`"
             }
             _ => "",
         }
     }
 
-    /// Whether the error may go away by itself, as when an address is not up yet, or a disk is
-    /// full.
+    /// Whether the error may be temporary, as when an address is not up yet, or a disk is full.
     pub(super) fn may_pass(&self) -> bool {
         !matches!(self, Self::Files(FilesError::Damaged { .. } | FilesError::Unusable { .. }))
     }

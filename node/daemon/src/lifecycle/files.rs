@@ -7,7 +7,7 @@
 
 use super::error::LifecycleError;
 use super::keys::Keys;
-use super::record::{NodeRecord, agent_folder};
+use super::record::{NodeRecord, agent_directory};
 use shoal_manager::manager::{RecordError, forget, has_member};
 use shoal_raft::{Disk, KeyError, RaftKey};
 use shoal_transport::files::IdentityFiles;
@@ -28,12 +28,12 @@ impl NodeFiles {
         Self { identity, keys, root: root.to_owned(), raft_disk }
     }
 
-    pub(super) fn raft_folder(&self) -> PathBuf {
+    pub(super) fn raft_directory(&self) -> PathBuf {
         self.root.join("raft")
     }
 
-    pub(super) fn agent_folder(&self) -> PathBuf {
-        agent_folder(&self.root)
+    pub(super) fn agent_directory(&self) -> PathBuf {
+        agent_directory(&self.root)
     }
 
     /// The port that the node's WireGuard had last.
@@ -48,13 +48,13 @@ impl NodeFiles {
 
     /// Whether a node that is in no cluster still has a record or assignments of one.
     pub(super) fn has_leftovers(&self) -> bool {
-        !matches!(NodeRecord::load(&self.root), Ok(None)) || self.agent_folder().exists()
+        !matches!(NodeRecord::load(&self.root), Ok(None)) || self.agent_directory().exists()
     }
 
     /// The key for the manager's start. While there is a log, a lost key is damage, and is not
     /// replaced.
     pub(super) fn raft_key(&self) -> Result<RaftKey, KeyError> {
-        if has_member(&*self.raft_disk, &self.raft_folder()) {
+        if has_member(&*self.raft_disk, &self.raft_directory()) {
             self.keys.raft()
         } else {
             self.keys.raft_for_new_log()
@@ -63,7 +63,7 @@ impl NodeFiles {
 
     /// Deletes the node's place in Raft and its log. No manager may be running.
     pub(super) fn forget_raft(&self) -> Result<(), RecordError> {
-        forget(&*self.raft_disk, &self.raft_folder())
+        forget(&*self.raft_disk, &self.raft_directory())
     }
 
     /// Cleans up after a failed `init` or `join`. An attempt that stored no certificate has written

@@ -6,7 +6,7 @@ use super::error::LifecycleError;
 use super::files::NodeFiles;
 use super::record::NodeRecord;
 use super::state::{SharedState, State};
-use super::{autolock, clones, entrance, member, recovery, regroup, transitions};
+use super::{autolock, clones, ingress_nodes, member, recovery, regroup, transitions};
 use crate::machine::Machine;
 use crate::options::NodeOptions;
 use futures_util::future::BoxFuture;
@@ -35,9 +35,9 @@ const RETURN_RETRY_MAX: Duration = Duration::from_secs(30);
 /// How long after the daemon's start requests wait for the node's return, as in Docker.
 const RETURN_WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// The pause after a verdict that has changed no state. On a full disk the same verdict comes
-/// again.
-const VERDICT_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after a clone check whose result changed no state. On a full disk, the same result
+/// repeats.
+const OUTCOME_PAUSE: Duration = Duration::from_secs(1);
 
 /// What a member gives in the place of a join token.
 const NO_TOKEN: &str = "none";
@@ -88,8 +88,8 @@ impl Lifecycle {
         }
     }
 
-    /// Returns to the cluster that the node was in, if any. Retries as long as the failure may pass
-    /// by itself.
+    /// Returns to the cluster that the node was in, if any. Retries as long as the failure may be
+    /// temporary.
     pub fn resume(&self) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move {
@@ -101,7 +101,7 @@ impl Lifecycle {
                 let outcome = attempt.await;
                 if !this.tried.is_cancelled() {
                     let following =
-                        this.stopping.clone().run_until_cancelled_owned(this.follow_verdicts());
+                        this.stopping.clone().run_until_cancelled_owned(this.follow_outcomes());
                     drop(shoal_spawn::spawn(following));
                 }
                 this.tried.cancel();
@@ -115,27 +115,27 @@ impl Lifecycle {
 
     /// Takes this machine out of the cluster when another one is its node, back in when it is
     /// chosen, and to its new address. Never returns.
-    fn follow_verdicts(&self) -> BoxFuture<'static, ()> {
+    fn follow_outcomes(&self) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move {
             loop {
                 let changed = this.state_changed();
-                let verdict = tokio::select! {
+                let outcome = tokio::select! {
                     biased;
                     () = changed => continue,
-                    verdict = async { clones::next_verdict(&this.node, &this.state()).await } => verdict,
+                    outcome = async { clones::next_outcome(&this.node, &this.state()).await } => outcome,
                 };
                 let node = this.node.clone();
                 let state = Arc::downgrade(&this.state());
                 let obeyed = this.run(Box::pin(async move {
-                    transitions::obey(&node, verdict).await;
+                    transitions::obey(&node, outcome).await;
                     Ok(())
                 }));
                 if obeyed.await.is_ok() {
                     this.resume().await;
                 }
                 if state.upgrade().is_some_and(|before| Arc::ptr_eq(&before, &this.state())) {
-                    tokio::time::sleep(VERDICT_PAUSE).await;
+                    tokio::time::sleep(OUTCOME_PAUSE).await;
                 }
             }
         })
@@ -250,10 +250,10 @@ impl Lifecycle {
     }
 
     /// Takes this node out of the ingress nodes in service, and waits until its proxy may stop.
-    pub(crate) async fn leave_entrance(&self) {
+    pub(crate) async fn leave_ingress(&self) {
         let state = self.state();
         if let Some(member) = state.member() {
-            Box::pin(entrance::leave(member)).await;
+            Box::pin(ingress_nodes::leave(member)).await;
         }
     }
 

@@ -37,7 +37,7 @@ pub(super) enum SealError {
 
 pub(super) struct Keys {
     identity: IdentityFiles,
-    folder: PathBuf,
+    directory: PathBuf,
     raft_disk: Arc<dyn Disk>,
     held: Mutex<Held>,
 }
@@ -55,8 +55,12 @@ struct Held {
 struct Protection(Option<UnlockKey>);
 
 impl Keys {
-    pub(super) fn new(identity: IdentityFiles, folder: PathBuf, raft_disk: Arc<dyn Disk>) -> Self {
-        Self { identity, folder, raft_disk, held: Mutex::default() }
+    pub(super) fn new(
+        identity: IdentityFiles,
+        directory: PathBuf,
+        raft_disk: Arc<dyn Disk>,
+    ) -> Self {
+        Self { identity, directory, raft_disk, held: Mutex::default() }
     }
 
     pub(super) fn is_locked(&self) -> bool {
@@ -150,8 +154,8 @@ impl Keys {
         let path = self.raft_path();
         // If `node.key` came back after a power cut and `raft.key` did not, the log would seem to
         // have no key.
-        disk.sync_dir(&self.folder).map_err(failed("sync", &self.folder))?;
-        match disk.remove(&path).and_then(|()| disk.sync_dir(&self.folder)) {
+        disk.sync_dir(&self.directory).map_err(failed("sync", &self.directory))?;
+        match disk.remove(&path).and_then(|()| disk.sync_dir(&self.directory)) {
             Err(err) if err.kind() != io::ErrorKind::NotFound => Err(failed("remove", &path)(err)),
             _ => Ok(()),
         }
@@ -175,11 +179,11 @@ impl Keys {
     }
 
     fn sealed_path(&self) -> PathBuf {
-        self.folder.join("keys.sealed")
+        self.directory.join("keys.sealed")
     }
 
     fn raft_path(&self) -> PathBuf {
-        self.folder.join("raft.key")
+        self.directory.join("raft.key")
     }
 }
 

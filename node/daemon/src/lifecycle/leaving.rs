@@ -2,13 +2,13 @@
 //! runs twice.
 
 use super::context::Context;
-use super::entrance;
+use super::ingress_nodes;
 use super::record::NodeRecord;
 use super::state::Member;
 use shoal_agent::agent::SessionState;
 use shoal_model::NodeRole;
 use shoal_model::control::LeaveRequest;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::Method;
 use shoal_transport::{CallError, Expect, call};
 use std::time::Duration;
@@ -40,14 +40,14 @@ pub(super) async fn stays_manager(node: &Context, member: &Member) -> bool {
 /// Has the managers move the node's tasks away, and notifies them when none runs here any more. If
 /// the managers can't be reached, they find out later when the node stays silent.
 pub(super) async fn empty(node: &Context, member: &Member) {
-    // A machine that may be a clone, and has no verdict yet, asks for no drain, because that would
+    // A machine that may still turn out to be a clone does not request a drain, because that would
     // drain its original.
     let record = NodeRecord::load(&node.options.data_root).ok().flatten();
     let may_be_clone = record.is_some_and(|record| node.has_moved(&record))
         && *member.agent.session_state().borrow() == SessionState::Searching;
     let drains = !may_be_clone && ask(member, LeaveRequest::Drain).await;
     if drains {
-        Box::pin(entrance::leave(member)).await;
+        Box::pin(ingress_nodes::leave(member)).await;
         let emptied = tokio::time::timeout(DRAIN_MAX, member.agent.emptied()).await;
         match emptied {
             // No heartbeat may follow the good-bye, or the managers would consider the node alive.
@@ -77,7 +77,7 @@ pub(super) async fn remove_tasks(node: &Context) {
     for task_id in runtime.file_holders() {
         runtime.drop_files(task_id).await;
     }
-    if let Err(err) = node.machine.clear_agent_disks(&node.files.agent_folder())
+    if let Err(err) = node.machine.clear_agent_disks(&node.files.agent_directory())
         && err.kind() != std::io::ErrorKind::NotFound
     {
         tracing::error!(%err, "failed to clear the assignments");

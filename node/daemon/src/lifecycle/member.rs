@@ -105,13 +105,13 @@ pub(super) async fn start(
     };
     let overlay = machine.start_overlay(place, ports.calls(), managers).await;
     overlay.describe(&mut description).await;
-    let folder = node.files.agent_folder();
-    let saved = SavedNetwork::new(|name| machine.network_disk(&folder, name))
+    let directory = node.files.agent_directory();
+    let saved = SavedNetwork::new(|name| machine.network_disk(&directory, name))
         .withheld(node.has_moved(&record));
     let agent = Agent::start(AgentOptions {
         connector: ports.calls(),
         seeds: record.managers.clone(),
-        disk: machine.agent_disk(&folder),
+        disk: machine.agent_disk(&directory),
         runtime: machine.runtime(),
         network: overlay.sink().map(|sink| AgentNetwork { sink, saved }),
         clock: machine.agent_clock(),
@@ -200,7 +200,7 @@ async fn describe(node: &Context, record: &NodeRecord, identity: &Identity) -> N
         resources: node.machine.resources().await,
         engine_version: env!("CARGO_PKG_VERSION").to_owned(),
         engine_labels: pairs(&node.options.engine_labels).collect(),
-        feature_level_max: shoal_model::level::FEATURE_LEVEL,
+        feature_level_max: shoal_model::cluster::level::FEATURE_LEVEL,
         control_addr: Some(record.advertise),
         bulk_addr: None,
         data_path_addr: record.data_path_addr,

@@ -5,15 +5,15 @@ use serde::{Deserialize, Serialize};
 use shoal_agent::FileDisk;
 use shoal_atomic_file::{Durability, state};
 use shoal_model::Timestamp;
-use shoal_model::id::BootId;
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::primitives::id::BootId;
 use std::fs;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 /// Where the agent keeps its files, below the data root.
-pub(crate) fn agent_folder(root: &Path) -> PathBuf {
+pub(crate) fn agent_directory(root: &Path) -> PathBuf {
     root.join("agent")
 }
 
@@ -58,7 +58,7 @@ pub(crate) struct NodeRecord {
     /// advertised one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) local_addr: Option<IpAddr>,
-    /// Set while another machine is this node: see [`shoal_model::clones`].
+    /// Set while another machine is this node: see [`shoal_model::cluster::clones`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mark: Option<BootId>,
     /// The [`crate::Ports::hardware_id`] of the machine that had `local_addr`.
@@ -152,7 +152,7 @@ impl NodeRecord {
     /// certificate, so a spare counts only together with a certificate.
     fn was_lost(data_root: &Path) -> bool {
         let has_spare = state::spare_path(&Self::path(data_root)).exists();
-        FileDisk::new(&agent_folder(data_root)).exists()
+        FileDisk::new(&agent_directory(data_root)).exists()
             || (has_spare && data_root.join("certs/node.crt").exists())
     }
 

@@ -185,7 +185,7 @@ pub(super) async fn plan(
 
 pub(super) fn write(node: &Context, plan: &Recovery) -> Result<(), LifecycleError> {
     let key = node.files.keys.raft_for_new_log().map_err(ManagerError::Key)?;
-    Ok(plan.write(&node.machine.raft_disk(), &node.files.raft_folder(), &key)?)
+    Ok(plan.write(&node.machine.raft_disk(), &node.files.raft_directory(), &key)?)
 }
 
 pub(super) fn summary(node: &Context, state: &shoal_store::State) -> StateSummary {

@@ -1,7 +1,9 @@
-//! Brings a cluster together at the addresses that the operator names on one of its managers.
+//! Reconnects a cluster whose addresses have changed, using those that the operator gives to one of
+//! its managers.
 //!
-//! No member and no entry of Raft is given up, so a majority of the managers must take part. This
-//! is no transition, and holds on to no manager: the one of this node may restart meanwhile.
+//! No Raft member or log entry is dropped, so a majority of the managers must take part. This is
+//! not a lifecycle transition, and keeps no handle to the local manager, which may restart
+//! meanwhile.
 
 use super::address::{self, CONTROL_PORT};
 use super::clones;
@@ -12,9 +14,9 @@ use super::relocation::{Sightings, send, tell};
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use shoal_model::NodeId;
-use shoal_model::relocation::Relocation;
+use shoal_model::messages::relocation::Relocation;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::{ErrorCode, RpcError};
-use shoal_model::session::ManagerPeer;
 use shoal_transport::Expect;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -113,7 +115,7 @@ async fn gather_managers(
         }
     }
     Err(unavailable(
-        "the managers have not come together at these addresses: name the present address of each \
+        "the managers have not come together at these addresses: give the current address of each \
          one. If most of them are lost for good, run `shoal init --force-new-cluster`",
     ))
 }

@@ -1,11 +1,11 @@
 //! Gives a node the new address of its machine, and tells the nodes that have lost their managers.
-//! `clones` decides whether the machine may have the node.
+//! `clones` decides whether the machine may keep the node's identity.
 
 use super::context::Context;
 use super::record::{FormerAddress, NodeRecord};
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use shoal_model::relocation::{Relocation, Whereabouts};
+use shoal_model::messages::relocation::{Relocation, Whereabouts};
 use shoal_model::rpc::Method;
 use shoal_model::{Node, NodeId, NodeState};
 use shoal_transport::{Expect, call};
@@ -41,8 +41,8 @@ pub(super) fn move_to(node: &Context, record: &mut NodeRecord, ip: IpAddr) {
     record.former = (!node.has_address(old.ip())).then_some(former);
 }
 
-/// Whether a manager that leads at a new address may take that address by itself, once its old one
-/// has stayed silent.
+/// Whether a manager that leads at a new address may adopt that address automatically, once nothing
+/// responds at its old one.
 pub(super) async fn is_unopposed(node: &Context, record: &NodeRecord) -> bool {
     let Ok((manager, own)) = node.state.get().require_manager() else { return false };
     // Silence at the old address is not enough, because a firewall may hide the original from a

@@ -9,8 +9,8 @@ use crate::machine::Ports;
 use shoal_backoff::Backoff;
 use shoal_manager::manager::{ManagerError, Newcomer, RaftJoinError};
 use shoal_manager::{Manager, ManagerHandle, ManagerOptions, Start};
-use shoal_model::error::chain;
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::primitives::error::chain;
 use shoal_model::{NodeId, NodeRole};
 use shoal_raft::{Restart, Timing};
 use std::net::SocketAddr;
@@ -23,9 +23,9 @@ const MANAGER_RETRY_MIN: Duration = Duration::from_secs(1);
 /// The longest wait between two attempts to start the manager.
 const MANAGER_RETRY_MAX: Duration = Duration::from_secs(10);
 
-const WITH_QUORUM: &str = "it gets a new log by itself if the other managers have a quorum; if they \
-     can't have one, run `shoal init --force-new-cluster` on a manager with a sound log, or, if there \
-     is none, `shoal swarm restore` here";
+const WITH_QUORUM: &str = "it gets a new log automatically if the other managers have a quorum; \
+     if they can't have one, run `shoal init --force-new-cluster` on a manager with an intact \
+     log, or, if there is none, `shoal swarm restore` here";
 const WITHOUT_MANAGERS: &str = "if the cluster has other managers, run `shoal join --token none \
      ADDRESS` here, with the address of one; if it has none, run `shoal swarm restore` here";
 const BY_HAND: &str = "if other managers remain, run `shoal node demote` and `shoal node promote` for \
@@ -65,7 +65,7 @@ pub(super) async fn follow_certificate(node: Arc<Context>, member: Arc<Member>) 
             () = autolock::follow(&node, manager.as_ref()) => {}
             (restart, reason) = stopped_for_restart(manager.as_ref()) => {
                 let text = match restart {
-                    Restart::NoRoom => format!("{reason}; it will restart once disk space is available"),
+                    Restart::NoSpace => format!("{reason}; it will restart once disk space is available"),
                     Restart::LogLost => reason,
                 };
                 tracing::error!(reason = %text, "the manager has stopped");
@@ -119,7 +119,7 @@ async fn give_up_log(
     let (disk, connector) = (node.machine.raft_disk(), member.ports.control());
     let newcomer = Newcomer {
         disk: &*disk,
-        data_dir: &node.files.raft_folder(),
+        data_dir: &node.files.raft_directory(),
         node_id: member.node_id,
         connector: &*connector,
         managers,
@@ -145,9 +145,9 @@ pub(super) async fn start_manager(
     advertise: SocketAddr,
     start: Start,
 ) -> Result<(), ManagerError> {
-    let _room = crate::reserve::Reserve::of(&node.options.data_root).lend_to_manager();
+    let _space = crate::reserve::Reserve::of(&node.options.data_root).lend_to_manager();
     let manager = Manager::start(ManagerOptions {
-        data_dir: node.files.raft_folder(),
+        data_dir: node.files.raft_directory(),
         key: node.files.raft_key().map_err(ManagerError::Key)?,
         node_id,
         advertise,

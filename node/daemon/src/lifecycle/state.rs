@@ -20,8 +20,8 @@ use shoal_agent::agent::SessionState;
 use shoal_api::{LocalNode, LocalState};
 use shoal_manager::ManagerHandle;
 use shoal_model::Opaque;
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::{Access, ErrorCode, RpcError};
-use shoal_model::session::ManagerPeer;
 use shoal_model::{ClusterId, NodeId, NodeRole};
 use shoal_transport::RpcHandler as _;
 use std::net::SocketAddr;
@@ -35,9 +35,10 @@ const REMOVED: &str = "this node was removed from the cluster, and its tasks wer
      --force`, then `shoal join` to rejoin";
 
 /// The message of a machine that is kept out.
-pub(super) const KEPT_OUT: &str = "another machine is this node, so this one runs no tasks: `shoal leave --force` \
-     makes it a machine of its own, and keeps its volumes. To make it the node instead, run `shoal node \
-     choose` on a manager, or `shoal init --force-new-cluster` here if the other was the only manager";
+pub(super) const KEPT_OUT: &str = "another machine is this node (one is a clone), so this one \
+     runs no tasks: `shoal leave --force` makes it a standalone machine, and keeps its volumes. \
+     To make it the node instead, run `shoal node choose` on a manager, or \
+     `shoal init --force-new-cluster` here if the other was the only manager";
 
 #[derive(Clone, Default)]
 pub(crate) enum State {

@@ -1,7 +1,8 @@
-//! Found, join, resume and leave. The caller runs one at a time.
+//! The lifecycle's transitions: create a cluster, join, resume and leave. The caller runs one at a
+//! time.
 
 use super::address::{self, CONTROL_PORT};
-use super::clones::{self, MachineVerdict};
+use super::clones::{self, MachineOutcome};
 use super::context::Context;
 use super::error::LifecycleError;
 use super::record::{NodeRecord, RecordError};
@@ -14,9 +15,9 @@ use shoal_manager::Start;
 use shoal_manager::manager::{FoundingRequest, found};
 use shoal_model::cluster::{CloudMetadata, DEFAULT_DATA_PATH_PORT, UnlockKey};
 use shoal_model::control::CertificateResponse;
-use shoal_model::error::chain;
+use shoal_model::messages::session::{ManagerMessage, ManagerPeer};
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_model::session::{ManagerMessage, ManagerPeer};
 use shoal_model::{ClusterSpec, NodeId, NodeRole};
 use shoal_transport::join::{AnonymousConnector, JoinError, is_foreign, readmit};
 use shoal_transport::{CallError, Expect, Identity, JoinToken, NodeKey};
@@ -77,20 +78,21 @@ async fn succeed_original(node: &Arc<Context>, options: &InitOptions) -> Result<
     Ok(())
 }
 
-/// Acts on a verdict about this machine, unless it has left meanwhile. [`resume`] must follow.
-pub(super) async fn obey(node: &Context, verdict: MachineVerdict) {
+/// Acts on the result of the clone check for this machine, unless it has left meanwhile. [`resume`]
+/// must follow.
+pub(super) async fn obey(node: &Context, result: MachineOutcome) {
     let is_active = node.state.get().member().is_some();
     let is_kept_out = matches!(*node.state.get(), State::KeptOut(..));
-    let outcome = match (verdict, NodeRecord::load(&node.options.data_root)) {
-        (MachineVerdict::Refused, Ok(Some(record))) if is_active => {
+    let outcome = match (result, NodeRecord::load(&node.options.data_root)) {
+        (MachineOutcome::Refused, Ok(Some(record))) if is_active => {
             clones::keep_out(node, record, node.options.boot).await
         }
-        (MachineVerdict::Chosen(addr), Ok(Some(record))) if is_kept_out => {
+        (MachineOutcome::Chosen(addr), Ok(Some(record))) if is_kept_out => {
             clones::let_in(node, record, addr).await
         }
-        (MachineVerdict::Refused | MachineVerdict::Chosen(_), Err(err)) => Err(err.into()),
+        (MachineOutcome::Refused | MachineOutcome::Chosen(_), Err(err)) => Err(err.into()),
         (_, Ok(Some(record))) if is_active => {
-            return clones::settle_address(node, record, verdict).await;
+            return clones::settle_address(node, record, result).await;
         }
         _ => Ok(()),
     };
@@ -233,12 +235,12 @@ async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcErro
             match managers_at(&*calls, addr, &own).await {
                 Ok(managers) if managers.iter().all(|manager| known.contains(manager)) => {}
                 Ok(managers) => {
-                    tracing::warn!(%addr, "trusting the managers that this address names");
+                    tracing::warn!(%addr, "trusting the managers listed by this address");
                     member.agent.trust_managers(managers);
                     return Ok(());
                 }
                 Err(err) => {
-                    tracing::warn!(%addr, err = %chain(&err), "this address names no managers")
+                    tracing::warn!(%addr, err = %chain(&err), "this address did not list any managers")
                 }
             }
         }
@@ -462,8 +464,8 @@ async fn come_back(
 }
 
 /// Rebuilds the record of addresses from the daemon's options. A node is not identified by its
-/// address, so the managers treat a wrong guess as a change of address. The agent remembers the
-/// managers by itself.
+/// address, so the managers treat a wrong guess as a change of address. The agent keeps its own
+/// list of managers.
 fn rebuild_record(node: &Context, damage: &RecordError) -> Result<NodeRecord, LifecycleError> {
     let (listen, advertise) = address::choose(&node.options, "", "", &[])?;
     tracing::error!(

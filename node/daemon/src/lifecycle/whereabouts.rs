@@ -1,12 +1,12 @@
-//! Takes a manager's word for where the managers are. It changes addresses, and never who is
+//! Accepts new manager addresses from a known manager. This never changes which managers are
 //! trusted.
 
 use super::state::State;
 use async_trait::async_trait;
 use parking_lot::Mutex;
-use shoal_model::relocation::{Relocation, Whereabouts};
+use shoal_model::messages::relocation::{Relocation, Whereabouts};
+use shoal_model::messages::session::ManagerPeer;
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_model::session::ManagerPeer;
 use shoal_model::{NodeId, NodeRole};
 use shoal_transport::{Connector, Expect, IdentityHandle, PeerIdentity, RpcStream, TransportError};
 use std::collections::BTreeMap;

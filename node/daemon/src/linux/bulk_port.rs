@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use shoal_agent::images::Spread;
 use shoal_api::TaskTunnels;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{Access, Method};
 use shoal_queries::Responder;
 use shoal_transport::query::OwnNode;

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use shoal_engine::EngineHandle;
 use shoal_history::events::NodeEvents;
 use shoal_manager::events::EventSink;
-use shoal_model::event::{Event, EventType};
+use shoal_model::monitoring::event::{Event, EventType};
 use std::io;
 use std::time::SystemTime;
 

@@ -6,12 +6,12 @@ use shoal_agent::SinkError;
 use shoal_ingress::ProxyHandle;
 use shoal_model::TaskId;
 use shoal_model::cluster::Redacted;
-use shoal_model::error::chain;
-use shoal_model::ingress::{
+use shoal_model::messages::netstate::NetState;
+use shoal_model::primitives::error::chain;
+use shoal_model::route::proxy::{
     IngressState, ProxyReport, RouteCounters, SiteCertificate, TaskCounters,
 };
-use shoal_model::netstate::NetState;
-use shoal_model::survey::{Survey, SurveyAnswer};
+use shoal_model::route::traffic_poll::{TrafficPoll, TrafficPollAnswer};
 use shoal_overlay_net::{IngressBasis, OverlayHandle};
 use shoal_transport::ca::site;
 use shoal_transport::files::pem;
@@ -93,8 +93,11 @@ impl Ingress {
         self.proxy.draining().await
     }
 
-    pub(super) async fn survey(&self, survey: Survey) -> Option<SurveyAnswer> {
-        self.proxy.survey(survey).await
+    pub(super) async fn traffic_poll(
+        &self,
+        traffic_poll: TrafficPoll,
+    ) -> Option<TrafficPollAnswer> {
+        self.proxy.traffic_poll(traffic_poll).await
     }
 
     pub(super) async fn report(&self) -> ProxyReport {

@@ -1,5 +1,5 @@
-//! Watches whether the machine is nearly out of memory. It only tells: nothing is moved or stopped
-//! for that.
+//! Watches whether the machine is nearly out of memory. It only reports this, and never moves or
+//! stops a task.
 
 use shoal_engine::{Memory, NodeGroup};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Moves an automatically chosen bulk port when another daemon on this machine wants it as its
 //! control port.
 //!
-//! Its holder listens on a unix socket that is named after the port and its network namespace. An
-//! abstract name would be open to containers in the host's network.
+//! The daemon that owns the port listens on a unix socket that is named after the port and its
+//! network namespace. An abstract name would be open to containers in the host's network.
 
 use shoal_transport::Endpoint;
 use std::io::{self, Read as _};
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Longest wait for the holder's answer, and then for its connections to let go of the socket.
+/// Longest wait for the owner's answer, and then for its connections to let go of the socket.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 const BIND_PAUSE: Duration = Duration::from_millis(5);
 
@@ -30,7 +30,7 @@ struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // A failure is harmless, because the next holder of the port replaces the file.
+        // A failure is harmless, because the next owner of the port replaces the file.
         drop(std::fs::remove_file(&self.0));
     }
 }
@@ -44,7 +44,7 @@ pub(super) async fn give_way(bulk: Endpoint, port: watch::Sender<u16>) -> io::Re
     let _file = SocketFile(path);
     let _client = listener.accept().await?;
     port.send_replace(bulk.move_away()?);
-    tracing::info!(port = *port.borrow(), "the bulk port made way for another daemon");
+    tracing::info!(port = *port.borrow(), "the bulk port was moved for another daemon");
     Ok(())
 }
 

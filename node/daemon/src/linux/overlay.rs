@@ -14,15 +14,15 @@ use shoal_agent::{AgentHandle, NetworkSink, SinkError};
 use shoal_engine::{Attacher, EngineHandle};
 use shoal_ingress::ProxyHandle;
 use shoal_model::cluster::DEFAULT_DATA_PATH_PORT;
+use shoal_model::cluster::node::NodeDescription;
 use shoal_model::control::request::{AttachContainer, DetachContainer};
 use shoal_model::control::{ControlRequest, Request, Response};
-use shoal_model::error::chain;
-use shoal_model::ingress::ProxyReport;
-use shoal_model::netstate::NetState;
+use shoal_model::messages::netstate::NetState;
 use shoal_model::network::{Attachment, AttachmentRequest};
-use shoal_model::node::NodeDescription;
+use shoal_model::primitives::error::chain;
+use shoal_model::route::proxy::ProxyReport;
+use shoal_model::route::traffic_poll::{TrafficPoll, TrafficPollAnswer};
 use shoal_model::rpc::{ErrorCode, Method, RpcError};
-use shoal_model::survey::{Survey, SurveyAnswer};
 use shoal_model::{ContainerId, NodeId, Version};
 use shoal_overlay_net::plan::MEMBERS_MAX;
 use shoal_overlay_net::{
@@ -145,11 +145,11 @@ impl OverlaySettings {
     }
 }
 
-/// Takes the floating addresses off this machine. A failure is only logged, so that the caller does
+/// Removes the floating IPs from this machine. A failure is only logged, so that the caller does
 /// the rest of its work.
 pub(crate) async fn release_floating(floating: &FloatingHandle) {
     if let Err(err) = floating.release().await {
-        tracing::error!(err = %chain(&err), "failed to remove the floating addresses from this machine");
+        tracing::error!(err = %chain(&err), "failed to remove the floating IPs from this machine");
     }
 }
 
@@ -224,11 +224,11 @@ impl Overlay for KernelOverlay {
 }
 
 impl KernelOverlay {
-    /// Takes over the floating addresses of the last daemon, and gives all up when the node is
+    /// Takes over the floating IPs of the last daemon, and releases them all when the node is
     /// removed from the cluster.
     async fn keep_floating(&self, agent: AgentHandle) {
         if let Err(err) = self.floating.resume().await {
-            tracing::warn!(err = %chain(&err), "failed to watch over the floating addresses");
+            tracing::warn!(err = %chain(&err), "failed to monitor the floating IPs");
         }
         let mut session = agent.session_state();
         loop {
@@ -308,8 +308,8 @@ impl NetworkSink for Sink {
         Some(self.1.report().await)
     }
 
-    async fn survey(&self, survey: Survey) -> Option<SurveyAnswer> {
-        self.1.survey(survey).await
+    async fn traffic_poll(&self, traffic_poll: TrafficPoll) -> Option<TrafficPollAnswer> {
+        self.1.traffic_poll(traffic_poll).await
     }
 
     async fn suspects(&self, known: BTreeSet<NodeId>) -> BTreeSet<NodeId> {

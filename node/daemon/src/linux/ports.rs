@@ -56,7 +56,7 @@ impl QuicPorts {
             // starts at the same moment could take it after the check.
             bind("control", listen, options.clone()).or_else(|_| {
                 if let Err(err) = neighbours::ask_for(listen) {
-                    tracing::debug!(%err, "no daemon makes way for the control port");
+                    tracing::debug!(%err, "no other daemon released the control port");
                 }
                 bind("control", listen, options)
             })?

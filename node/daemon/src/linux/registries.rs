@@ -1,12 +1,12 @@
-//! Asks registries for the leader, which follows the tags of images and confirms those that
-//! deployers name.
+//! Queries registries on behalf of the leader, for automatic image updates and to verify the images
+//! that deployers specify.
 
 use async_trait::async_trait;
 use shoal_agent::images::Spread;
 use shoal_engine::EngineHandle;
 use shoal_image::{Digest, PullError, Reach, Reference, RegistryAuth, RegistryError};
 use shoal_manager::registries::Registries;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::spec::Platform;
 

@@ -3,11 +3,11 @@
 
 use super::scrape::Scrape;
 use prometheus_client::metrics::MetricType::{Counter, Gauge};
-use shoal_manager::conditions::replicas;
-use shoal_model::condition::{Condition, Severity};
-use shoal_model::netstate::STACK_LABEL;
-use shoal_model::schedule::RunState;
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::monitoring::condition::{Condition, Severity};
+use shoal_model::primitives::schedule::RunState;
 use shoal_model::{Service, Task, TaskState, Timestamp, Volume};
+use shoal_rules::conditions::replicas;
 use shoal_rules::task::in_rotation;
 use shoal_store::State;
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ pub(super) fn write_conditions(conditions: &[Condition], out: &mut Scrape) {
     };
     let rows: Vec<_> = conditions.iter().map(|condition| (labels(condition), condition)).collect();
     let names = ["kind", "severity", "subject", "name", "id", "stack"];
-    let help = "1 for each condition that lasts.";
+    let help = "1 for each active condition.";
     out.family(Gauge, "shoal_condition", help, names, samples(&rows, |_| Some(1)));
     let counts = [Severity::Notice, Severity::Warning, Severity::Critical].map(|severity| {
         (
@@ -157,7 +157,7 @@ fn write_routes(state: &State, out: &mut Scrape) {
     let ends = state.certificates().filter_map(|certificate| {
         Some(([certificate.name.as_str()], seconds(certificate.served()?.not_after)))
     });
-    let help = "When the certificate that is served ends.";
+    let help = "When the served certificate expires.";
     out.family(Gauge, "shoal_certificate_expiry_timestamp_seconds", help, ["host"], ends);
 }
 
@@ -186,8 +186,8 @@ fn write_volumes(state: &State, out: &mut Scrape) {
         let help = "When the last backup of the cluster's state was finished.";
         out.gauge("shoal_cluster_backup_timestamp_seconds", help, seconds(backup.at));
     }
-    if let Some(at) = state.cluster().and_then(|cluster| cluster.rehearsals.proved_at) {
-        let help = "When a backup of the cluster's state was last read back and found sound.";
+    if let Some(at) = state.cluster().and_then(|cluster| cluster.restore_tests.proved_at) {
+        let help = "When a backup of the cluster's state was last verified by a restore test.";
         out.gauge("shoal_cluster_rehearsal_timestamp_seconds", help, seconds(at));
     }
 }

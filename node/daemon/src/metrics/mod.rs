@@ -14,7 +14,7 @@ use shoal_agent::AgentHandle;
 use shoal_agent::agent::SessionState;
 use shoal_engine::EngineHandle;
 use shoal_manager::ManagerHandle;
-use shoal_model::condition::Condition;
+use shoal_model::monitoring::condition::Condition;
 use shoal_store::consensus::Leadership;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::scrape::Scrape;
 use prometheus_client::metrics::MetricType;
-use shoal_model::ingress::{DURATION_BOUNDS_MS, ProxyCounters};
+use shoal_model::route::proxy::{DURATION_BOUNDS_MS, ProxyCounters};
 
 const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 

@@ -138,8 +138,8 @@ async fn crashes_during(host: &Host, transition: impl Future<Output = ()>) -> Ve
     received.iter().collect()
 }
 
-fn files(folder: &Path) -> BTreeSet<PathBuf> {
-    let paths = fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path());
+fn files(directory: &Path) -> BTreeSet<PathBuf> {
+    let paths = fs::read_dir(directory).into_iter().flatten().map(|entry| entry.unwrap().path());
     paths.flat_map(|path| if path.is_dir() { files(&path) } else { [path].into() }).collect()
 }
 

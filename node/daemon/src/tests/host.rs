@@ -6,7 +6,7 @@ use shoal_api::{InitOptions, JoinOptions, LocalState};
 use shoal_model::cluster::Redacted;
 use shoal_model::control::ControlRequest;
 use shoal_model::control::request::UpdateNode;
-use shoal_model::id::BootId;
+use shoal_model::primitives::id::BootId;
 use shoal_model::{Availability, NodeId, NodeRole, NodeSpec};
 use shoal_store::State;
 use std::net::SocketAddr;

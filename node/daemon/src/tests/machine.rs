@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use shoal_agent::runtime::{ContainerChange, Found, Health, Running};
 use shoal_agent::{AgentHandle, NetworkSink, RuntimeError, TaskRuntime};
 use shoal_model::cluster::Redacted;
-use shoal_model::rank::MemoryKill;
-use shoal_model::session::ManagerPeer;
+use shoal_model::messages::session::ManagerPeer;
+use shoal_model::task::priority::MemoryKill;
 use shoal_model::{ContainerId, NodeDescription, Resources, Task};
 use shoal_raft::{Disk, DiskFile, RealDisk};
 use shoal_transport::Connector;
@@ -26,7 +26,7 @@ pub(super) struct TestMachine {
 
 impl TestMachine {
     /// The hook runs whenever the node opens its ports, starts or leaves the overlay, or changes
-    /// Raft's folder.
+    /// Raft's directory.
     pub(super) fn on_step(&self, hook: Option<Hook>) {
         *self.hook.lock() = hook;
     }

@@ -3,7 +3,7 @@
 use crate::config::{ContainerConfig, ContainerPort};
 use crate::error::{EngineError, Result};
 use shoal_image::Image;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::spec::Healthcheck;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -406,8 +406,8 @@ impl ContainerConfig {
     }
 }
 
-/// Until when a container may run without a renewal. The shim [stops it](shoal_model::fence) even
-/// if no daemon runs.
+/// Until when a container may run without a renewal. The shim [stops
+/// it](shoal_model::primitives::fencing) even if no daemon runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fencing {
     /// Nanoseconds of CLOCK_BOOTTIME.

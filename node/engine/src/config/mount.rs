@@ -1,8 +1,8 @@
 //! A mount in the long form, as the user requests it.
 
 use serde::{Deserialize, Serialize};
-use shoal_model::mount::ImageMount;
-pub use shoal_model::mount::{MountOptions, Submounts};
+use shoal_model::spec::mount::ImageMount;
+pub use shoal_model::spec::mount::{MountOptions, Submounts};
 use shoal_model::spec::{Mount, MountKind};
 
 /// One entry of `--mount`.

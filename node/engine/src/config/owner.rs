@@ -12,8 +12,9 @@ pub enum Owner {
     User,
     /// The agent, for this task.
     Task(TaskId),
-    /// The daemon, to rehearse a backup.
-    Rehearsal,
+    /// The daemon, for a restore test.
+    #[serde(rename = "Rehearsal")]
+    RestoreTest,
     /// The builder, for a step of a build that is confined to a stack.
     StackBuild,
 }
@@ -23,7 +24,7 @@ impl Owner {
     pub const fn task(self) -> Option<TaskId> {
         match self {
             Self::Task(id) => Some(id),
-            Self::User | Self::Rehearsal | Self::StackBuild => None,
+            Self::User | Self::RestoreTest | Self::StackBuild => None,
         }
     }
 }

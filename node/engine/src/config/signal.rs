@@ -1,7 +1,7 @@
 //! Signals by name or number.
 
 use crate::error::{EngineError, Result};
-use shoal_model::container::Signal;
+use shoal_model::spec::container::Signal;
 
 pub(crate) fn parse(text: &str) -> Result<i32> {
     text.parse()

@@ -26,7 +26,7 @@ use actix::{
 use futures_util::FutureExt as _;
 use shoal_image::ImageLease;
 use shoal_model::Timestamp;
-use shoal_model::rank::{MemoryKill, Shortage};
+use shoal_model::task::priority::{MemoryKill, Shortage};
 use shoal_runtime::{Bundle, KillCounts, ShimError, ShimHandle};
 use std::sync::Arc;
 use std::time::Duration;
@@ -671,7 +671,7 @@ impl Handler<GetProbeSite> for ContainerActor {
     }
 }
 
-/// Why the container can only be killed and removed, with the way out.
+/// Why the container can only be killed and removed, and what the user can do.
 pub(super) fn fault(record: &ContainerRecord, state: &State) -> Option<String> {
     let unreadable = record.unreadable.clone();
     let Some(run) = state.run() else {

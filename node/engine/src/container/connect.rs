@@ -171,7 +171,7 @@ pub(super) fn notify_linked(env: &Arc<Env>, id: ContainerId) {
     }
 }
 
-/// [`Wiring::apply`]. The network knows the holder of a port by id only; users want the name too.
+/// [`Wiring::apply`]. The network knows the owner of a port by id only; users want the name too.
 pub(super) async fn apply(
     env: &Env,
     record: &ContainerRecord,

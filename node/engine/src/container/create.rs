@@ -20,7 +20,7 @@ use crate::volume::mounts::{self, MountRequest};
 use crate::volume::{EnsureVolume, GetVolume, RemoveVolume, UnuseVolumes, UseVolumes};
 use shoal_image::Image;
 use shoal_model::ContainerId;
-use shoal_model::container::SysctlNamespace;
+use shoal_model::spec::container::SysctlNamespace;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -44,8 +44,8 @@ pub(crate) struct Env {
     pub(crate) directory: OnceLock<Directory>,
     pub(crate) removed_log_sink: OnceLock<RemovedLogSink>,
     pub(crate) sources: Sources,
-    /// Is shared while a container takes copies of project files into use, and held alone while a
-    /// copy is removed.
+    /// Locked for reading while a container starts using copies of uploaded bind mounts, and for
+    /// writing while a copy is removed.
     pub(crate) project_copies: tokio::sync::RwLock<()>,
     pub(crate) policy: tokio::sync::watch::Sender<Arc<Policy>>,
     pub(crate) node_group: shoal_runtime::NodeGroup,

@@ -118,13 +118,13 @@ pub fn empty_log(info: &ContainerInfo) -> io::Result<()> {
 /// Empties the writable layer of a container that has no process any more.
 pub(super) fn empty_layer(upper: &Path) -> io::Result<()> {
     // The files are truncated first. The kernel may not have unmounted the layer yet, and until
-    // then a removed file keeps its room.
+    // then a removed file still uses disk space.
     walk(vec![upper.to_owned()], TRUNCATION_TIME_MAX, &mut |path, file| {
         if file.is_file()
             && file.blocks() > 0
             && let Err(err) = truncate(path)
         {
-            tracing::debug!(%err, "a file keeps its room until it is unmounted");
+            tracing::debug!(%err, "a file uses disk space until it is unmounted");
         }
     });
     entries(upper).try_for_each(|path| shoal_tree::remove_tree(&path))

@@ -10,7 +10,7 @@ use crate::event::Event;
 use crate::event::bus::{self, EventBus};
 use crate::info::ContainerInfo;
 use actix::Addr;
-use shoal_model::rank::{Rank, Shortage};
+use shoal_model::task::priority::{Priority, Shortage};
 use shoal_model::{ContainerId, Timestamp};
 use shoal_runtime::{Groups, NodeGroup};
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ const STEADY_AFTER: Duration = Duration::from_secs(120);
 const KILL_REASON: &str = "killed because it took the last processes or threads that it shares \
                            with others: start fewer, or set `--limit-pids`";
 
-/// What the last survey has found.
+/// What the last scan has found.
 #[derive(Default)]
 struct Known {
     /// By container and first process, which together name one run.
@@ -65,22 +65,22 @@ struct Peak {
 /// Runs for as long as the engine does.
 pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup, events: Addr<EventBus>) {
     let mut known = Known::default();
-    let mut surveyed_at = Instant::now();
+    let mut scanned_at = Instant::now();
     while supervisor.connected() {
         shoal_spawn::beat::pause(LOOK_PERIOD).await;
-        if node.processes().are_few() && surveyed_at.elapsed() < QUIET_PERIOD {
+        if node.processes().are_few() && scanned_at.elapsed() < QUIET_PERIOD {
             continue;
         }
-        surveyed_at = Instant::now();
+        scanned_at = Instant::now();
         let Ok(entries) = supervisor.send(All).await else { return };
-        for event in survey(entries, &node, &mut known).await {
+        for event in scan(entries, &node, &mut known).await {
             bus::publish(&events, event).await;
         }
     }
 }
 
 /// Brings `known` up to date, frees processes if need be, and returns what there is to report.
-async fn survey(entries: Vec<Entry>, node: &NodeGroup, known: &mut Known) -> Vec<Event> {
+async fn scan(entries: Vec<Entry>, node: &NodeGroup, known: &mut Known) -> Vec<Event> {
     let (before, now) = (std::mem::take(known), crate::clock::now());
     let joint = node.without_data();
     known.joint_refusals = joint.refused_forks();
@@ -112,7 +112,7 @@ async fn survey(entries: Vec<Entry>, node: &NodeGroup, known: &mut Known) -> Vec
 }
 
 fn refusal(info: &ContainerInfo, holder: Holder) -> Event {
-    tracing::warn!(container_id = %info.id, "a container has reached a bound on processes");
+    tracing::warn!(container_id = %info.id, "a container has reached a process limit");
     let shortage = if holder.is_at_own_bound { Shortage::Limit } else { Shortage::Unknown };
     info.event("fork_refused").with(Shortage::ATTRIBUTE, shortage.as_str())
 }
@@ -149,8 +149,8 @@ fn culprit(holders: &[Holder], node_limit: u64, now: Timestamp) -> Option<usize>
 }
 
 impl Holder {
-    /// Reads a container's process counts. The processes that a run has at its first survey are
-    /// dated to its start.
+    /// Reads a container's process counts. The processes that a run has at its first scan are dated
+    /// to its start.
     fn read(info: &ContainerInfo, groups: &Groups, old: Option<Self>, now: Timestamp) -> Self {
         let (refusals, own) = (groups.refused_forks(), groups.processes());
         let at = if old.is_some() { now } else { info.state.started_at.unwrap_or(now) };
@@ -160,7 +160,7 @@ impl Holder {
             processes: own.used,
             refusals,
             is_at_own_bound: own.are_at_limit(),
-            gives_way: info.rank().is_some_and(|rank| rank < Rank::WithData)
+            gives_way: info.rank().is_some_and(|rank| rank < Priority::WithData)
                 && info.config.host.resources.pids_limit == 0,
             peak: if rise > 0 { Peak { at, rise, processes: own.used } } else { old_peak },
         }

@@ -1,4 +1,4 @@
-//! Within a rank, the task that has been growing gives way first.
+//! Among tasks of equal priority, the one whose memory has been growing is killed first.
 //!
 //! The kernel compares single processes, so an application that leaks many small workers would
 //! outlive a steady database. Its score is raised just enough to come before its peers.
@@ -8,7 +8,7 @@ use super::supervisor::{All, Supervisor};
 use crate::info::ContainerInfo;
 use actix::Addr;
 use shoal_model::ContainerId;
-use shoal_model::rank::Rank;
+use shoal_model::task::priority::Priority;
 use shoal_runtime::{Groups, Memory, NodeGroup, oom_score};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ type Trends = BTreeMap<ContainerId, Trend>;
 struct Trend {
     /// What the task needs beyond its reservation.
     excess_bytes: u64,
-    /// How much the excess has grown lately. Each survey halves this, and adds the new growth.
+    /// How much the excess has grown lately. Each scan halves this, and adds the new growth.
     growth_bytes: u64,
 }
 
@@ -33,33 +33,33 @@ struct Peer {
     growth_bytes: u64,
 }
 
-/// Runs for as long as the engine does. It surveys the tasks whenever the available memory has
-/// moved by a step, so a leak of days looks like one of seconds, and an idle node reads no task.
+/// Runs for as long as the engine does. It scans the tasks whenever the available memory has moved
+/// by a step, so a leak of days looks like one of seconds, and an idle node reads no task.
 pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup) {
     let mut trends = Trends::new();
-    let mut surveyed: Option<Memory> = None;
+    let mut scanned: Option<Memory> = None;
     while supervisor.connected() {
         shoal_spawn::beat::pause(LOOK_PERIOD).await;
         let memory = node.memory();
-        let is_due = surveyed.is_none_or(|last| {
+        let is_due = scanned.is_none_or(|last| {
             (is_tight(last) || is_tight(memory))
                 && last.available_bytes.abs_diff(memory.available_bytes) > step_bytes(memory)
         });
         if is_due {
-            let before = surveyed.replace(memory).map(|_| std::mem::take(&mut trends));
+            let before = scanned.replace(memory).map(|_| std::mem::take(&mut trends));
             let Ok(entries) = supervisor.send(All).await else { return };
             let infos: Vec<_> = entries.iter().map(|entry| entry.info()).collect();
             let surveying =
-                shoal_spawn::spawn_blocking(move || survey(&infos, memory, before.as_ref()));
+                shoal_spawn::spawn_blocking(move || scan(&infos, memory, before.as_ref()));
             trends = surveying.await.unwrap_or_default();
         }
     }
 }
 
-/// Scores the tasks, and returns their new trends. `before` is `None` at a daemon's first survey.
-fn survey(infos: &[Arc<ContainerInfo>], memory: Memory, before: Option<&Trends>) -> Trends {
+/// Scores the tasks, and returns their new trends. `before` is `None` at a daemon's first scan.
+fn scan(infos: &[Arc<ContainerInfo>], memory: Memory, before: Option<&Trends>) -> Trends {
     let mut trends = Trends::new();
-    for rank in [Rank::WithoutData, Rank::WithData] {
+    for rank in [Priority::WithoutData, Priority::WithData] {
         let mut peers = Vec::new();
         for info in infos.iter().filter(|info| info.rank() == Some(rank)) {
             let host = &info.config.host;
@@ -76,7 +76,7 @@ fn survey(infos: &[Arc<ContainerInfo>], memory: Memory, before: Option<&Trends>)
         peers.sort_by_key(|peer| peer.growth_bytes);
         if let Some((grower, others)) = peers.split_last() {
             let usual = oom_score::of(rank);
-            let raised = (usual + lead(grower, others, memory)).min(oom_score::of(Rank::Chore));
+            let raised = (usual + lead(grower, others, memory)).min(oom_score::of(Priority::Chore));
             grower.rescore(usual, raised);
             others.iter().for_each(|other| other.rescore(usual, usual));
         }
@@ -118,7 +118,7 @@ const fn is_tight(memory: Memory) -> bool {
     memory.available_bytes < memory.total_bytes / 2
 }
 
-/// How far the available memory has to move between two surveys.
+/// How far the available memory has to move between two scans.
 fn step_bytes(memory: Memory) -> u64 {
     memory.margin_bytes() / 2
 }

@@ -5,7 +5,7 @@
 use super::kept_exec::EXIT_KILLED;
 use crate::info::ContainerInfo;
 use crate::requests::{OutputChunk, StdStream};
-use shoal_model::rank::Shortage;
+use shoal_model::task::priority::Shortage;
 
 /// The notice about a container that has ended.
 pub(super) fn of_run(info: &ContainerInfo) -> Option<OutputChunk> {

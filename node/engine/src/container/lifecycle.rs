@@ -239,7 +239,7 @@ message!(Evict => Result<()>);
 
 impl Handler<Evict> for ContainerActor {
     // The handler is atomic, so the exit is not published until the layer is emptied. Otherwise a
-    // replacement container would take the last room on the disk.
+    // replacement container would take the last free space on the disk.
     type Result = Atomic<Result<()>>;
 
     fn handle(&mut self, Evict(reason): Evict, _: &mut Self::Context) -> Self::Result {

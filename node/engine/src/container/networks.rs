@@ -287,7 +287,7 @@ impl Change {
 
     /// Writes the record, which has the network requests, and the state, which has the endpoints.
     /// After a crash between the two files a request may lack its endpoint, which `disconnect` or a
-    /// restart mends. An endpoint never lacks its request.
+    /// restart fixes. An endpoint never lacks its request.
     async fn save(&self, lease: &Lease) -> Result<()> {
         let dir = self.dir.clone();
         let record = (self.record != *self.before).then(|| self.record.clone());

@@ -1,8 +1,8 @@
-//! The mounts that stand for paths of a project. See docs/reference/project-files.md.
+//! The mounts that stand for paths of a project. See docs/reference/bind-mounts.md.
 //!
-//! A container never mounts an image of project files itself, but a copy of it in a local volume.
-//! All tasks of a node share that copy, as containers share a folder under Compose. It goes with
-//! the last of them, unless one has written to it.
+//! A container never mounts the image of an uploaded bind mount directly, but a copy of it in a
+//! local volume. All tasks of a node share that copy, as containers share a directory under
+//! Compose. It is removed with the last of them, unless one has written to it.
 
 use super::env::Env;
 use crate::config::ContainerConfig;
@@ -16,16 +16,16 @@ use crate::volume::marks::Mark;
 use crate::volume::mounts::MountRequest;
 use crate::volume::{GetVolume, fill_mount, project_copy};
 use shoal_image::Image;
-use shoal_model::project_files::{
+use shoal_model::spec::MountKind;
+use shoal_model::storage::uploaded_mount::{
     CONTENT, PATH_LABEL, READ_ONLY_MARK, Written, copy_name, repository_of,
 };
-use shoal_model::spec::MountKind;
 use shoal_tree::{Node, Root};
 use std::io;
 use std::path::Path;
 
-/// Turns the mounts of project files into those of their copies. A container that is no task, such
-/// as that of a rehearsal, gets copies of its own.
+/// Replaces uploaded bind mounts with mounts of their local copies. A container that is not a task,
+/// such as that of a restore test, gets copies of its own.
 pub(super) fn redirect(
     env: &Env,
     config: &ContainerConfig,
@@ -36,11 +36,14 @@ pub(super) fn redirect(
             continue;
         }
         if !point.subpath.is_empty() {
-            return Err(EngineError::invalid("mount config", "project files have no subpath"));
+            return Err(EngineError::invalid(
+                "mount config",
+                "an uploaded bind mount can't have a subpath",
+            ));
         }
         let tagged = point.name.split('@').next().unwrap_or_default();
         if point.writable && tagged.ends_with(READ_ONLY_MARK) {
-            let why = "these project files were sent as read-only: deploy them without `:ro`";
+            let why = "this bind mount was uploaded as read-only: deploy it without `:ro`";
             return Err(EngineError::invalid("mount config", why));
         }
         let image = env.images.resolve(&point.name);
@@ -52,7 +55,7 @@ pub(super) fn redirect(
     Ok(())
 }
 
-/// Fills the copies that are new, and makes them and the empty folders for data fit for the
+/// Fills the copies that are new, and makes them and the empty data directories usable by the
 /// container's user. Under Compose, a `chown` on the host does that.
 pub(super) async fn prepare(
     env: &Env,
@@ -63,14 +66,14 @@ pub(super) async fn prepare(
     for point in points.iter_mut().filter(|point| point.is_project_copy()) {
         fill(env, point).await?;
     }
-    for point in points.iter().filter(|point| is_data_folder(config, point)) {
+    for point in points.iter().filter(|point| is_data_directory(config, point)) {
         // The mark keeps a prune away, also from a volume that was made without the mount's labels.
         // A plugin's volume may have no directory here.
         let dir = env.volume_dir.path(&point.name);
-        let mark = move || if dir.is_dir() { Mark::DataFolder.set(&dir, true) } else { Ok(()) };
-        blocking("mark of a folder for data", mark).await?;
+        let mark = move || if dir.is_dir() { Mark::DataDirectory.set(&dir, true) } else { Ok(()) };
+        blocking("marking of a data directory", mark).await?;
     }
-    let is_own = |point: &&MountPoint| point.is_project_copy() || is_data_folder(config, point);
+    let is_own = |point: &&MountPoint| point.is_project_copy() || is_data_directory(config, point);
     let own: Vec<_> = points.iter().filter(is_own).cloned().collect();
     if own.is_empty() {
         return Ok(());
@@ -98,7 +101,9 @@ pub(super) async fn release(env: &Env, points: &[MountPoint]) {
         match remove_if_unwritten(env, &point.name).await {
             // Another container has begun to use the copy, or it was already removed.
             Ok(()) | Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => {}
-            Err(err) => tracing::warn!(err = chain(&err), "a copy of project files is left"),
+            Err(err) => {
+                tracing::warn!(err = chain(&err), "failed to remove an uploaded bind mount")
+            }
         }
     }
 }
@@ -106,7 +111,7 @@ pub(super) async fn release(env: &Env, points: &[MountPoint]) {
 /// A file that a container has written to the copy with this name.
 pub(crate) async fn first_written(env: &Env, name: &str) -> Result<Option<Written>> {
     let volume = env.volumes.send(GetVolume(name.to_owned())).await??;
-    blocking("search of project files", move || {
+    blocking("scan of uploaded bind mounts", move || {
         project_copy::first_written(&volume).map_err(EngineError::disk("read", &volume.mountpoint))
     })
     .await
@@ -118,7 +123,7 @@ async fn remove_if_unwritten(env: &Env, name: &str) -> Result<()> {
         return Ok(());
     }
     if first_written(env, name).await?.is_some() {
-        tracing::info!(volume = name, "project files that a task has written to are kept");
+        tracing::info!(volume = name, "keeping an uploaded bind mount that a task changed");
         return Ok(());
     }
     env.drivers.remove(name, false, None).await
@@ -128,24 +133,24 @@ async fn fill(env: &Env, point: &mut MountPoint) -> Result<()> {
     let layers = Layers { lower: env.lower(&env.image(&point.image_id)?).await?, upper: None };
     let volume = env.volumes.send(GetVolume(point.name.clone())).await??;
     let whole = MountPoint { subpath: String::new(), ..point.clone() };
-    let is_folder = blocking("copy of project files", move || {
+    let is_directory = blocking("copy of uploaded files", move || {
         let root = layers.mount()?;
         let content = root.node(Path::new(CONTENT)).map_err(EngineError::disk("read", CONTENT))?;
         fill_mount(&whole, |to| {
             project_copy::fill(&content, to, &volume)
-                .map_err(EngineError::disk("copy project files to", to))?;
+                .map_err(EngineError::disk("copy uploaded files to", to))?;
             Ok(true)
         })?;
         Ok(content.is_dir())
     })
     .await?;
-    if !is_folder {
+    if !is_directory {
         CONTENT.clone_into(&mut point.subpath);
     }
     Ok(())
 }
 
-fn is_data_folder(config: &ContainerConfig, point: &MountPoint) -> bool {
+fn is_data_directory(config: &ContainerConfig, point: &MountPoint) -> bool {
     let has_label = config.host.mounts.iter().any(|mount| {
         matches!(&mount.kind, MountSource::Common(MountKind::Volume { name, labels, .. })
             if *name == point.name && labels.contains_key(PATH_LABEL))
@@ -153,9 +158,9 @@ fn is_data_folder(config: &ContainerConfig, point: &MountPoint) -> bool {
     has_label && !point.has_device
 }
 
-/// Sets the owner of a copy of project files, or of an empty folder for data. A program that starts
-/// as root may become another user, so its data folder gets the owner of the image's folder that
-/// the mount covers.
+/// Sets the owner of a copy of an uploaded bind mount, or of an empty data directory. A program
+/// that starts as root may become another user, so its data directory gets the owner of the image's
+/// directory that the mount covers.
 fn settle_owner(point: &MountPoint, user: (u32, u32), image: &Root) -> io::Result<()> {
     let dir = Path::new(&point.source);
     if point.is_project_copy() {
@@ -170,8 +175,8 @@ fn settle_owner(point: &MountPoint, user: (u32, u32), image: &Root) -> io::Resul
 }
 
 /// Creates the mount points of the mounts that are nested in `outer`. The runtime can't make them
-/// inside a read-only mount, and in a copy of project files those that it made would look like
-/// files that the container has written.
+/// inside a read-only mount, and in a copy of an uploaded bind mount those that it made would look
+/// like files that the container has written.
 fn make_mount_points(outer: &MountPoint, all: &[MountPoint]) -> io::Result<()> {
     if (outer.writable && !outer.is_project_copy()) || !outer.subpath.is_empty() {
         return Ok(());

@@ -15,7 +15,7 @@ pub(super) fn add(data_root: &Path, name: &str, path: &Path, reason: &str) -> Re
     disk::create_dir_all(&dir, 0o700)?;
     let target = dir.join(name);
     disk::remove_dir_all(&target)?;
-    std::fs::rename(path, &target).map_err(EngineError::disk("set aside", path))?;
+    std::fs::rename(path, &target).map_err(EngineError::disk("quarantine", path))?;
     let reason = if reason.is_empty() {
         "the daemon exited three times while recovering this container"
     } else {

@@ -5,7 +5,7 @@
 use super::record::{ContainerDir, ContainerRecord};
 use crate::config::ContainerConfig;
 use crate::info::ContainerInfo;
-use shoal_model::rank::Rank;
+use shoal_model::task::priority::Priority;
 use shoal_runtime::{Bundle, Groups, NodeGroup, oom_score};
 use std::io;
 use std::sync::Arc;
@@ -36,7 +36,8 @@ pub(super) fn joint_group(record: &ContainerRecord) -> Option<&'static str> {
     }
     let stated = &record.config.host.resources;
     let has_defaults = stated.pids_limit == 0 && stated.cpu_shares == 0 && stated.blkio_weight == 0;
-    (has_defaults && record.rank() == Some(Rank::WithoutData)).then_some(NodeGroup::WITHOUT_DATA)
+    (has_defaults && record.rank() == Some(Priority::WithoutData))
+        .then_some(NodeGroup::WITHOUT_DATA)
 }
 
 /// Sets the weights and the bounds of a container whose groups exist.
@@ -46,14 +47,14 @@ pub(super) async fn apply(node: &NodeGroup, record: &Arc<ContainerRecord>, dir: 
     change(record, dir, move |groups| {
         let stated = &config.host.resources;
         let processes = node.processes();
-        if let Some(max) = processes.without_data_max().filter(|_| rank == Rank::WithoutData) {
+        if let Some(max) = processes.without_data_max().filter(|_| rank == Priority::WithoutData) {
             node.without_data().set_processes_max(max)?;
         }
         if let Some(max) = processes.each_max().filter(|_| stated.pids_limit == 0) {
             groups.bound_processes(max)?;
         }
         if stated.cpu_shares == 0 {
-            groups.weigh_processors(rank)?;
+            groups.weigh_cpus(rank)?;
         }
         if stated.blkio_weight == 0 {
             groups.weigh_disks(rank)?;
@@ -101,6 +102,6 @@ async fn change(
     let bundle = Bundle::new(dir.bundle());
     let work = move || work(Groups::new(bundle.read_cgroups().map_err(io::Error::other)?));
     if let Ok(Err(err)) = shoal_spawn::spawn_blocking(work).await {
-        tracing::warn!(container_id = %record.id, %err, "failed to set the rank of a container");
+        tracing::warn!(container_id = %record.id, %err, "failed to set the priority of a container");
     }
 }

@@ -8,7 +8,7 @@ use crate::event::Event;
 use crate::info::{MountPoint, MountPointKind};
 use crate::network::Lease;
 use serde::{Deserialize, Serialize};
-use shoal_model::rank::{MemoryKill, Rank};
+use shoal_model::task::priority::{MemoryKill, Priority};
 use shoal_model::{ContainerId, Timestamp};
 use shoal_runtime::KillCounts;
 use std::path::{Path, PathBuf};
@@ -53,7 +53,7 @@ impl ContainerRecord {
         ContainerConfig { hostname: self.hostname(), ..(*self.config).clone() }
     }
 
-    pub(crate) fn rank(&self) -> Option<Rank> {
+    pub(crate) fn rank(&self) -> Option<Priority> {
         crate::info::rank(&self.config, &self.mounts)
     }
 

@@ -8,7 +8,7 @@ use super::ranking;
 use super::supervisor::{All, Supervisor};
 use crate::info::ContainerInfo;
 use actix::Addr;
-use shoal_model::rank::Rank;
+use shoal_model::task::priority::Priority;
 use shoal_runtime::{Groups, NodeGroup, Thrashing, memory_stall};
 use std::time::{Duration, Instant};
 
@@ -57,6 +57,6 @@ async fn relieve(
 }
 
 fn candidate(info: &ContainerInfo) -> Option<Groups> {
-    let gives_way = info.rank()? < Rank::WithData && info.config.host.oom_score_adj >= 0;
+    let gives_way = info.rank()? < Priority::WithData && info.config.host.oom_score_adj >= 0;
     gives_way.then(|| ranking::groups(info))?
 }

@@ -27,7 +27,7 @@ impl RestartDelay {
     }
 }
 
-/// Whether a container that has ended by itself is started again.
+/// Whether a container that has exited on its own is started again.
 pub(crate) fn wanted(policy: RestartPolicy, exit_code: i32, restarts: u32) -> bool {
     match policy {
         RestartPolicy::No => false,

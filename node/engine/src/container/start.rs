@@ -280,7 +280,7 @@ pub(crate) fn check_source(point: &MountPoint, id_map: Option<&IdMap>) -> Result
     }
 }
 
-/// Makes the folder of a bind for the container's root.
+/// Makes the directory of a bind for the container's root.
 pub(crate) fn make_source(path: &Path, id_map: Option<&IdMap>) -> Result<()> {
     disk::create_dir_all(path, 0o755)?;
     let Some(IdMap { users, groups }) = id_map else { return Ok(()) };

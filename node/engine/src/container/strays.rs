@@ -44,7 +44,7 @@ async fn written_volumes(env: &Env, running: &RunningBundle) -> Result<Vec<Strin
     let written = writable_origins(&table);
     let volumes = env.volumes.send(ListVolumes).await?;
     let origins = origins(volumes.iter().map(|volume| env.volume_dir.real_data(&volume.name)))?;
-    // A container may mount just one folder of a volume, so any mount from within the volume
+    // A container may mount just one directory of a volume, so any mount from within the volume
     // counts.
     let used = volumes
         .into_iter()

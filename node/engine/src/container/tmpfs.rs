@@ -7,7 +7,7 @@ use super::kills::GiveWay;
 use super::record::{ContainerDir, ContainerRecord};
 use crate::info::MountPointKind;
 use actix::Recipient;
-use shoal_model::rank::Rank;
+use shoal_model::task::priority::Priority;
 use shoal_runtime::{Bundle, Groups, Memory, NodeGroup};
 use std::time::Duration;
 
@@ -23,18 +23,19 @@ const GROWTH_DIVISOR: u64 = 4;
 /// The size of a task's files when the node last had enough memory, or their smallest size since.
 struct Baseline(u64);
 
-/// Whether the container gives way, and has more room for such files than the usual `/dev/shm`.
-/// The files of a build count against the limit that builds have.
+/// Whether the container may be killed when memory runs low, and has more space for such files than
+/// the usual `/dev/shm`. The files of a build count against the limit that builds have.
 pub(super) fn is_watched(record: &ContainerRecord) -> bool {
     let host = &record.config.host;
     let has_tmpfs = record.mounts.iter().any(|point| point.kind == MountPointKind::Tmpfs);
     (has_tmpfs || host.shm_bytes() > shoal_runtime::spec::SHM_SIZE_BYTES)
-        && record.rank().is_some_and(|rank| rank < Rank::WithData)
+        && record.rank().is_some_and(|rank| rank < Priority::WithData)
         && !record.config.is_build_step
         && host.oom_score_adj >= 0
 }
 
-/// Follows one run of a container, and ends it through its first process if it has to give way.
+/// Follows one run of a container, and ends it through its first process if it has to be killed to
+/// free memory.
 pub(super) struct TmpfsWatch {
     pub(super) dir: ContainerDir,
     pub(super) first_pid: i32,

@@ -5,7 +5,7 @@ use crate::error::Result;
 use crate::event::recent::{RecentEvents, Subscription};
 use crate::requests::{EventFilter, EventTap};
 use actix::{Actor, Addr, Context, Handler};
-use shoal_model::event::Event;
+use shoal_model::monitoring::event::Event;
 use std::sync::Arc;
 
 /// Remembers and forwards events.

@@ -3,7 +3,7 @@
 pub(crate) mod bus;
 pub(crate) mod recent;
 
-pub use shoal_model::event::{Event, EventType};
+pub use shoal_model::monitoring::event::{Event, EventType};
 
 use crate::config::ContainerConfig;
 use shoal_model::ContainerId;

@@ -5,7 +5,7 @@ use crate::requests::EventFilter;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
 use shoal_model::Timestamp;
-use shoal_model::event::{EVENT_FILTER_KEYS, Event};
+use shoal_model::monitoring::event::{EVENT_FILTER_KEYS, Event};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::broadcast;

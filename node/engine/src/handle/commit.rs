@@ -85,7 +85,7 @@ impl EngineHandle {
         let frozen = commit.pause
             && is_running()
             && match entry.ask(self.by(Freeze::Briefly)).await {
-                // A failure to pause is ignored if the container has just exited by itself.
+                // A failure to pause is ignored if the container has just exited on its own.
                 Err(err)
                     if Path::new(&format!("/proc/{}/root", info.state.pid)).exists()
                         && is_running() =>

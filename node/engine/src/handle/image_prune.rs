@@ -6,7 +6,7 @@ use crate::handle::EngineHandle;
 use crate::images::image_error;
 use crate::requests::ListFilter;
 use shoal_image::{Image, Reference, Removal, Removed};
-use shoal_model::images::Needs;
+use shoal_model::messages::images::Needs;
 use std::collections::BTreeMap;
 
 impl EngineHandle {

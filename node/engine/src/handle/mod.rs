@@ -44,7 +44,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
 use shoal_model::ContainerId;
 use shoal_model::Opaque;
-use shoal_model::rank::MemoryKill;
+use shoal_model::task::priority::MemoryKill;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use crate::handle::EngineHandle;
 use crate::info::Endpoint;
 use crate::network::{Network, NetworkCreate, NetworkInfo, request};
 use shoal_model::ContainerId;
-use shoal_model::ingress::PROXY_PORTS;
+use shoal_model::route::proxy::PROXY_PORTS;
 use shoal_model::spec::{PortConfig, PublishMode};
 use shoal_overlay_net::Transport;
 use shoal_overlay_net::local::firewall::{FirewallController, ListenPort};

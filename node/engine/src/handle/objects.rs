@@ -19,8 +19,8 @@ use shoal_image::{
     Distribution, Image, ImageStore, LoadedImage, Progress, ProgressSink, Push, PushError, Pushed,
     Reference, RegistryAuth, RegistryError, Removed,
 };
-use shoal_model::project_files::{PATH_LABEL, VOLUME_KEY_PREFIX, is_copy_name};
 use shoal_model::spec::Platform;
+use shoal_model::storage::uploaded_mount::{PATH_LABEL, VOLUME_KEY_PREFIX, is_copy_name};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::io::AsyncRead;
@@ -48,7 +48,7 @@ fn is_home_made(images: &[Image], reference: &Reference) -> bool {
 }
 
 impl EngineHandle {
-    /// Makes a folder for containers to bind, unless the path exists. This blocks the thread.
+    /// Makes a directory for containers to bind, unless the path exists. This blocks the thread.
     ///
     /// # Errors
     /// The file system refuses.
@@ -410,15 +410,15 @@ impl EngineHandle {
             if !volume.used_by.is_empty() || !(every || volume.anonymous) || !wanted {
                 continue;
             }
-            // Under Compose, a project's folder for data is no volume, and no prune touches it.
-            // One that no container has mounted here is known only by its name or its labels.
+            // Under Compose, a project's data directory is no volume, and no prune touches it. One
+            // that no container has mounted here is known only by its name or its labels.
             if volume.name.contains(&format!("_{VOLUME_KEY_PREFIX}"))
                 || volume.labels.contains_key(PATH_LABEL)
             {
                 continue;
             }
-            // A copy of project files that was written to is kept, because the stack's next task
-            // will use what was written.
+            // A copy of an uploaded bind mount that was written to is kept, because the stack's
+            // next task will use what was written.
             if is_copy_name(&volume.name)
                 && !matches!(first_written(&self.engine.env, &volume.name).await, Ok(None))
             {

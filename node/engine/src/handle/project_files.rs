@@ -3,10 +3,10 @@
 use crate::container::project_mounts::first_written;
 use crate::error::{EngineError, chain};
 use crate::handle::EngineHandle;
-use shoal_model::project_files::{CopyReports, copy_name};
+use shoal_model::storage::uploaded_mount::{CopyReports, copy_name};
 
 impl EngineHandle {
-    /// The answer to [`shoal_model::project_files::FindWrittenCopies`].
+    /// The answer to [`shoal_model::storage::uploaded_mount::FindWrittenCopies`].
     pub async fn written_copies(&self, images: Vec<String>) -> CopyReports {
         let mut reports = CopyReports::new();
         for image in images {
@@ -14,7 +14,7 @@ impl EngineHandle {
                 Ok(written) => written,
                 Err(EngineError::NoSuch { .. }) => None,
                 Err(err) => {
-                    tracing::debug!(err = chain(&err), "a copy of project files can't be read");
+                    tracing::debug!(err = chain(&err), "failed to read an uploaded bind mount");
                     continue;
                 }
             };

@@ -6,7 +6,7 @@ use crate::disk::blocking;
 use crate::error::{EngineError, Result};
 use crate::handle::EngineHandle;
 use crate::volume::gates::{Gate, VolumeRun};
-use crate::volume::marks::Stamp;
+use crate::volume::marks::GenerationMarker;
 use crate::volume::staging::{LocalVolume, Rearrange, Records, StagedVolume, VolumeStage};
 use crate::volume::{GetVolume, VolumeDir, btrfs};
 use futures_util::future::BoxFuture;
@@ -49,7 +49,8 @@ impl EngineHandle {
         self.on_volumes(move |dir| dir.unstage(operation)).await
     }
 
-    /// Gives a sealed volume its name. The volume that has this name is closed and set aside.
+    /// Gives a sealed volume its name. The volume that has this name is closed and kept as a
+    /// retained volume.
     ///
     /// # Errors
     /// There is no such sealed volume, or a container runs on the other one.
@@ -64,29 +65,36 @@ impl EngineHandle {
         .await
     }
 
-    /// Makes the local volume `from` the data with this stamp, under `name`. Another volume with
-    /// that name is set aside.
+    /// Makes the local volume `from` the data with this generation marker, under `name`. Another
+    /// volume with that name is kept as a retained volume.
     ///
     /// # Errors
     /// There is no such volume, or a container runs on one that would be renamed.
-    pub async fn volume_adopt(&self, from: &str, name: &str, stamp: Stamp) -> Result<()> {
+    pub async fn volume_adopt(
+        &self,
+        from: &str,
+        name: &str,
+        marker: GenerationMarker,
+    ) -> Result<()> {
         crate::volume::mounts::check_volume_name(name)?;
         let from = from.to_owned();
         let name = name.to_owned();
         self.rearrange(move |env, dir, records| {
             let is_there = records.contains_key(&name);
-            if is_there && (from == name || Stamp::read(&dir.path(&name))? == Some(stamp)) {
-                return dir.stamp(&name, stamp);
+            if is_there
+                && (from == name || GenerationMarker::read(&dir.path(&name))? == Some(marker))
+            {
+                return dir.marker(&name, marker);
             }
             for renamed in [&from, &name].into_iter().filter(|it| records.contains_key(*it)) {
                 vacate(env, renamed)?;
             }
-            dir.adopt(records, &from, &name, stamp)
+            dir.adopt(records, &from, &name, marker)
         })
         .await
     }
 
-    /// All volumes that have a stamp, or were set aside.
+    /// All volumes that have a generation marker, or are retained.
     ///
     /// # Errors
     /// The disk can't be read.
@@ -99,23 +107,21 @@ impl EngineHandle {
         self.engine.env.volume_dir.2.changes.subscribe()
     }
 
-    /// Says which stamps a leader has as the present data of its volumes. No other data with a
-    /// stamp is ever pruned.
-    pub fn volume_confirm_stamps(&self, stamps: BTreeSet<Stamp>) {
+    /// Records the generation markers that the leader lists as its volumes' current data. No other
+    /// data with a generation marker is ever pruned.
+    pub fn volume_confirm_markers(&self, stamps: BTreeSet<GenerationMarker>) {
         self.engine.env.volume_dir.2.confirmed.send_replace(stamps);
     }
 
-    /// Makes a volume an ordinary local one, if it has this stamp.
+    /// Makes a volume an ordinary local one, if it has this generation marker.
     ///
     /// # Errors
     /// The disk fails.
-    pub async fn volume_unstamp(&self, name: &str, stamp: Stamp) -> Result<()> {
+    pub async fn volume_unstamp(&self, name: &str, marker: GenerationMarker) -> Result<()> {
         let name = name.to_owned();
-        self.rearrange(
-            move |_, dir, records| {
-                if records.contains_key(&name) { dir.unstamp(&name, stamp) } else { Ok(()) }
-            },
-        )
+        self.rearrange(move |_, dir, records| {
+            if records.contains_key(&name) { dir.unstamp(&name, marker) } else { Ok(()) }
+        })
         .await
     }
 
@@ -124,12 +130,12 @@ impl EngineHandle {
     ///
     /// # Errors
     /// There is no such volume, or a container runs on it.
-    pub async fn volume_set_aside(&self, name: &str, stamp: Stamp) -> Result<String> {
+    pub async fn volume_set_aside(&self, name: &str, marker: GenerationMarker) -> Result<String> {
         let name = self.known_volume(name).await?;
         self.rearrange(move |env, dir, records| {
-            dir.stamp(&name, stamp)?;
+            dir.marker(&name, marker)?;
             vacate(env, &name)?;
-            dir.set_aside(records, &name, stamp.epoch)
+            dir.set_aside(records, &name, marker.epoch)
         })
         .await
     }
@@ -142,13 +148,13 @@ impl EngineHandle {
         self.rearrange(move |_, dir, records| dir.set_staged_aside(records, operation)).await
     }
 
-    /// The name of the volume that was set aside with this stamp.
+    /// The name of the retained volume with this generation marker.
     ///
     /// # Errors
     /// The disk can't be read.
-    pub async fn volume_find_aside(&self, stamp: Stamp) -> Result<Option<String>> {
+    pub async fn volume_find_aside(&self, marker: GenerationMarker) -> Result<Option<String>> {
         // A rename goes on when its caller is cancelled, so the search queues behind it.
-        self.rearrange(move |_, dir, _| dir.find_aside(stamp)).await
+        self.rearrange(move |_, dir, _| dir.find_aside(marker)).await
     }
 
     /// The volume with this name, if there is one.
@@ -172,7 +178,7 @@ impl EngineHandle {
                 (Layout::Directory, info.mountpoint)
             };
             Ok(Some(LocalVolume {
-                stamp: Stamp::read(&home)?,
+                marker: GenerationMarker::read(&home)?,
                 layout,
                 data,
                 home,
@@ -194,9 +200,9 @@ impl EngineHandle {
     ///
     /// # Errors
     /// There is no such volume, or the disk fails.
-    pub async fn volume_stamp(&self, name: &str, stamp: Stamp) -> Result<()> {
+    pub async fn volume_marker(&self, name: &str, marker: GenerationMarker) -> Result<()> {
         let name = self.known_volume(name).await?;
-        self.on_volumes(move |dir| dir.stamp(&name, stamp)).await
+        self.on_volumes(move |dir| dir.marker(&name, marker)).await
     }
 
     /// Decides which containers may start on a volume, also after a reboot. Those that run are left

@@ -2,7 +2,7 @@
 //! Pure.
 
 use shoal_model::Labels;
-use shoal_model::event::SERVICE_NAME_LABEL;
+use shoal_model::monitoring::event::SERVICE_NAME_LABEL;
 use shoal_model::stack::DEPENDS_ON_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

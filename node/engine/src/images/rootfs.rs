@@ -65,8 +65,8 @@ fn read_text(root: &Root, path: &str) -> Result<String> {
 /// Whether overlayfs accepts its lower layers one at a time, as it does since Linux 6.8.
 static TAKES_LAYERS: OnceLock<bool> = OnceLock::new();
 
-/// As [`mount_overlay`], for writing. overlayfs falls back to read-only if the disk has no room for
-/// its work directory.
+/// As [`mount_overlay`], for writing. overlayfs falls back to read-only if the disk has no space
+/// for its work directory.
 pub(crate) fn mount_writable(layers: &Layers) -> io::Result<OwnedFd> {
     let mount = mount_overlay(layers)?;
     if fstatvfs(&mount)?.flags().contains(FsFlags::ST_RDONLY) {
@@ -121,7 +121,7 @@ fn mount_by_layers(layers: &Layers) -> io::Result<OwnedFd> {
 }
 
 /// Mounts in the private mount namespace of a dedicated thread, and takes the mount out of it.
-/// mount(2) has room for a page of options: layers are named by descriptors, relative to the
+/// mount(2) accepts only one page of options: layers are named by descriptors, relative to the
 /// directory that the thread is in.
 fn mount_in_namespace(layers: &Layers) -> io::Result<OwnedFd> {
     std::thread::scope(|scope| {

@@ -67,8 +67,8 @@ fn has_file(group: &Path, controller: &str, files: &[&str]) -> bool {
 }
 
 /// Whether cgroup v2 has `controller` with one of these files. The root group has no files for
-/// limits, so a child group is checked. In doubt the answer is yes, and the container's start shows
-/// whether the limit works.
+/// limits, so a child group is checked. If that is inconclusive, the answer is yes, and the
+/// container's start shows whether the limit works.
 fn unified_has(controller: &str, files: &[&str]) -> bool {
     let controls = |group: &Path| {
         let list = fs::read_to_string(group.join("cgroup.controllers")).unwrap_or_default();
@@ -80,7 +80,7 @@ fn unified_has(controller: &str, files: &[&str]) -> bool {
     !files.is_empty() && controls(Path::new(ROOT)) && !lacks
 }
 
-/// The processors (`cpus`) or memory nodes (`mems`) that containers can have.
+/// The CPUs (`cpus`) or memory nodes (`mems`) that containers can have.
 pub(super) fn available(kind: &str) -> String {
     let file = if has_cgroup_v2() {
         format!("cpuset.{kind}.effective")

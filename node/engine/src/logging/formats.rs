@@ -152,10 +152,10 @@ fn syslog(
     let host = &subject.host;
     // A tag may come from an image's label, so its control characters are replaced.
     let tag = subject.tag.replace(char::is_control, "_");
-    let stamp = time.format("%b %e %H:%M:%S");
+    let marker = time.format("%b %e %H:%M:%S");
     match *style {
-        SyslogStyle::Local => format!("<{priority}>{stamp} {tag}[{pid}]: {text}\n"),
-        SyslogStyle::Rfc3164 => format!("<{priority}>{stamp} {host} {tag}[{pid}]: {text}\n"),
+        SyslogStyle::Local => format!("<{priority}>{marker} {tag}[{pid}]: {text}\n"),
+        SyslogStyle::Rfc3164 => format!("<{priority}>{marker} {host} {tag}[{pid}]: {text}\n"),
         SyslogStyle::Rfc5424 { micros, counted } => {
             rfc5424(priority, (time, micros), (host, &tag), text, counted)
         }
@@ -171,8 +171,8 @@ pub(super) fn rfc5424(
     counted: bool,
 ) -> String {
     let pid = std::process::id();
-    let stamp = time.format(if micros { "%FT%T%.6fZ" } else { "%FT%TZ" });
-    let line = format!("<{priority}>1 {stamp} {host} {tag} {pid} {tag} - {text}\n");
+    let marker = time.format(if micros { "%FT%T%.6fZ" } else { "%FT%TZ" });
+    let line = format!("<{priority}>1 {marker} {host} {tag} {pid} {tag} - {text}\n");
     if counted { format!("{} {line}", line.len()) } else { line }
 }
 

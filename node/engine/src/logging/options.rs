@@ -48,8 +48,11 @@ impl Options {
 
     /// Zero counts as unset.
     pub(super) fn duration(&mut self, key: &str) -> Result<Option<Duration>> {
-        let read =
-            self.read(key, "a duration such as 1s", &shoal_model::time::parse_go_duration)?;
+        let read = self.read(
+            key,
+            "a duration such as 1s",
+            &shoal_model::primitives::time::parse_go_duration,
+        )?;
         Ok(read.filter(|duration| !duration.is_zero()))
     }
 }

@@ -287,7 +287,7 @@ fn is_automatic(address: &IpNet) -> bool {
     address.prefix_len() == 64 && address.network() == IpAddr::from([0xfe80, 0, 0, 0, 0, 0, 0, 0])
 }
 
-/// Reads the record of the predefined networks. A damaged one is set aside, and counts as missing.
+/// Reads the record of the predefined networks. A damaged one is renamed, and counts as missing.
 fn read(path: &Path) -> Result<Option<Record>> {
     let err = match disk::read_record(path) {
         // A record that a newer version wrote is not damaged, so it stays in place and the error is
@@ -296,7 +296,7 @@ fn read(path: &Path) -> Result<Option<Record>> {
         other => return other,
     };
     let aside = path.with_extension("json.damaged");
-    std::fs::rename(path, &aside).map_err(EngineError::disk("set aside", path))?;
+    std::fs::rename(path, &aside).map_err(EngineError::disk("rename", path))?;
     tracing::error!(err = chain(&err), aside = %aside.display(), "the network record is unusable; rebuilding it from the containers' addresses");
     Ok(None)
 }

@@ -2,7 +2,7 @@
 
 use crate::config::ContainerConfig;
 use shoal_image::sha256;
-use shoal_model::container::is_host_address;
+use shoal_model::spec::container::is_host_address;
 use shoal_overlay_net::DnsOptions;
 use std::fs::File;
 use std::io::{self, Read as _};

@@ -25,7 +25,7 @@ pub struct PoolUsage {
 pub(super) struct Ipam {
     pub(super) reserved: BTreeSet<IpAddr>,
     taken: BTreeMap<IpAddr, ContainerId>,
-    /// The last holder of each free address that had one, and when it left.
+    /// The last owner of each free address that had one, and when it left.
     former: BTreeMap<IpAddr, (ContainerId, Instant)>,
 }
 
@@ -68,7 +68,7 @@ impl Ipam {
         }
     }
 
-    /// Forgets the former holders of the pool's addresses, once its network is gone.
+    /// Forgets the former owners of the pool's addresses, once its network is gone.
     pub(super) fn forget(&mut self, pool: &Pool) {
         self.former.retain(|address, _| !pool.subnet.contains(address));
     }

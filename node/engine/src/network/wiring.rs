@@ -12,7 +12,7 @@ use crate::error::{EngineError, Result, chain};
 use crate::info::{Endpoint, NetworkSettings};
 use ipnet::IpNet;
 use shoal_model::ContainerId;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_overlay_net::local::{AttachSpec, ContainerRules, Inside, PortRequest};
 use shoal_overlay_net::netd::LocalNeeds;
 use shoal_overlay_net::{LocalNetError, OverlayAttach};
@@ -306,8 +306,9 @@ impl Wiring<'_> {
                 empty => empty.insert(Inside::enter(netns).await?),
             };
             // The default route is removed from every interface that may have it. That is any
-            // overlay interface, since the overlay skips its internal networks. It is also the new
-            // holder: if this undoes a failed change, the route may never have moved.
+            // overlay interface, since the overlay skips its internal networks. That includes the
+            // interface that is to get the route: if this undoes a failed change, the route may
+            // never have moved.
             let holders: Vec<_> =
                 before.into_iter().chain(old.overlay()).chain(before.and(local)).collect();
             for end in holders {
@@ -363,8 +364,7 @@ impl Wiring<'_> {
         }
     }
 
-    /// Whether the container has `CAP_NET_ADMIN`, as routers, VPNs and holders of floating
-    /// addresses do.
+    /// Whether the container has `CAP_NET_ADMIN`, as routers, VPNs and owners of floating IPs do.
     fn administers_networks(&self) -> bool {
         let host = &self.config.host;
         let has = |names: &[String], wanted| {

@@ -18,7 +18,7 @@ use oci_spec::runtime::{
     BoxBuilder, Capability, Hooks, LinuxNamespaceType, PosixRlimit, PosixRlimitBuilder,
     PosixRlimitType, Process, Spec, User,
 };
-use shoal_model::container::{self, Rlimit};
+use shoal_model::spec::container::{self, Rlimit};
 use shoal_runtime::{capabilities, spec as base};
 use std::collections::HashMap;
 use std::path::PathBuf;

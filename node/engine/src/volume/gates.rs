@@ -189,11 +189,11 @@ impl Gates {
             let reason = if has(Mark::Closed)? {
                 "its data is being moved or replaced, or is not what the cluster expects; see `shoal volume ls --cluster`"
             } else if has(Mark::Copied)? && !self.confirmed.join(name).exists() {
-                "it has standby copies, and since this machine started no manager has confirmed that it still holds \
-                 the volume"
+                "it has standby copies, and since this machine started no manager has confirmed \
+                 that it is still the volume's primary node"
             } else if *writable && !is_fenced && has(Mark::Fenced)? {
-                "it fails over by itself, so only fenced tasks may write to it; mount it read-only, or use \
-                 `shoal svc exec`"
+                "it fails over automatically, so only fenced tasks may write to it; mount it \
+                 read-only, or use `shoal svc exec`"
             } else {
                 continue;
             };

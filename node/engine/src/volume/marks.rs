@@ -15,18 +15,19 @@ use tokio::sync::watch;
 /// Says whose data this is: that of one epoch of a volume of the cluster. No two volumes of a node
 /// have the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Stamp {
+pub struct GenerationMarker {
     pub volume_id: VolumeId,
     pub epoch: u64,
 }
 
-/// What this daemon knows about the stamps on its disk. Clones share it.
+/// What this daemon knows about the generation markers on its disk. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Stamps {
-    /// Is touched after each change of a stamp, and of the name of a volume that has one.
+pub(crate) struct Markers {
+    /// Is touched after each change of a generation marker, and of the name of a volume that has
+    /// one.
     pub(crate) changes: watch::Sender<()>,
-    /// The stamps that a leader has confirmed as those of its volumes' present data.
-    pub(crate) confirmed: watch::Sender<BTreeSet<Stamp>>,
+    /// The generation markers that a leader has confirmed as those of its volumes' present data.
+    pub(crate) confirmed: watch::Sender<BTreeSet<GenerationMarker>>,
 }
 
 /// A fact about a volume.
@@ -45,8 +46,8 @@ pub(crate) enum Mark {
     Copied,
     /// Only one container at a time may write to it.
     OneWriter,
-    /// A container has mounted it as a project's folder for data.
-    DataFolder,
+    /// A container has mounted it as a project's data directory.
+    DataDirectory,
 }
 
 impl Mark {
@@ -58,7 +59,7 @@ impl Mark {
             Self::Fenced => "mark.fenced",
             Self::Copied => "mark.copied",
             Self::OneWriter => "mark.one-writer",
-            Self::DataFolder => "mark.data-folder",
+            Self::DataDirectory => "mark.data-folder",
         }
     }
 
@@ -80,7 +81,7 @@ impl Mark {
     }
 }
 
-impl Stamp {
+impl GenerationMarker {
     fn file_name(self) -> String {
         format!("stamp.{}.{}", self.volume_id, self.epoch)
     }
@@ -90,7 +91,7 @@ impl Stamp {
         Some(Self { volume_id: volume_id.parse().ok()?, epoch: epoch.parse().ok()? })
     }
 
-    /// The stamp of the volume in the directory `volume`.
+    /// The generation marker of the volume in the directory `volume`.
     pub(crate) fn read(volume: &Path) -> Result<Option<Self>> {
         let entries = match fs::read_dir(volume) {
             Err(err) if err.kind() == ErrorKind::NotFound => return Ok(None),
@@ -98,17 +99,18 @@ impl Stamp {
         };
         for entry in entries {
             let name = entry.map_err(EngineError::disk("read", volume))?.file_name();
-            if let Some(stamp) = name.to_str().and_then(Self::parse) {
-                return Ok(Some(stamp));
+            if let Some(marker) = name.to_str().and_then(Self::parse) {
+                return Ok(Some(marker));
             }
         }
         Ok(None)
     }
 
-    /// Replaces the stamp of the volume in the directory `volume`, durably and in one step.
-    pub(crate) fn write(volume: &Path, stamp: Option<Self>) -> Result<()> {
-        let path = |stamp: Self| volume.join(stamp.file_name());
-        let changed = match (Self::read(volume)?, stamp) {
+    /// Replaces the generation marker of the volume in the directory `volume`, durably and in one
+    /// step.
+    pub(crate) fn write(volume: &Path, marker: Option<Self>) -> Result<()> {
+        let path = |marker: Self| volume.join(marker.file_name());
+        let changed = match (Self::read(volume)?, marker) {
             (Some(old), Some(new)) if old != new => fs::rename(path(old), path(new)),
             (None, Some(new)) => fs::write(path(new), []),
             (Some(old), None) => fs::remove_file(path(old)),

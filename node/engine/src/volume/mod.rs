@@ -66,7 +66,7 @@ pub(crate) struct VolumeDir(
     PathBuf,
     /// Gets the name of each volume that is created or removed.
     pub(crate) broadcast::Sender<String>,
-    pub(crate) marks::Stamps,
+    pub(crate) marks::Markers,
 );
 
 impl VolumeDir {
@@ -91,7 +91,7 @@ impl VolumeDir {
                 tracing::error!(err = chain(&err), "a staged volume can't be opened");
             }
         }
-        Ok(Self(root, broadcast::Sender::new(CHANGES_WAITING_MAX), marks::Stamps::default()))
+        Ok(Self(root, broadcast::Sender::new(CHANGES_WAITING_MAX), marks::Markers::default()))
     }
 
     /// Where the data of a volume is.
@@ -109,8 +109,8 @@ impl VolumeDir {
             }
             match read_or_rebuild(&entry.path()) {
                 Ok(Some(record)) => {
-                    // The name comes from the directory, because the record of a volume that was
-                    // set aside still has its old name.
+                    // The name comes from the directory, because the record of a retained volume
+                    // still has its old name.
                     let name = entry.file_name().to_string_lossy().into_owned();
                     found.insert(name.clone(), VolumeRecord { name, ..record });
                 }
@@ -240,7 +240,7 @@ fn read_or_rebuild(home: &Path) -> Result<Option<VolumeRecord>> {
         plugin: None,
     };
     shoal_atomic_file::state::note_damage(&path);
-    tracing::warn!(path = %path.display(), "a volume's record was lost, and is made anew");
+    tracing::warn!(path = %path.display(), "a volume's record was lost, and is recreated");
     disk::write_record_and_spare(&path, &record, Durability::Synced)?;
     Ok(Some(record))
 }

@@ -5,9 +5,9 @@ use crate::config::mount::{ContainerMount, MountSource, Submounts};
 use crate::error::{EngineError, Result};
 use crate::info::{MountPoint, MountPointKind};
 use shoal_model::Labels;
-use shoal_model::mount::is_tmpfs_flag;
-use shoal_model::project_files::repository_of;
 use shoal_model::spec::MountKind;
+use shoal_model::spec::mount::is_tmpfs_flag;
+use shoal_model::storage::uploaded_mount::repository_of;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -288,8 +288,8 @@ fn from_mount(mount: &ContainerMount) -> Result<MountRequest> {
             point.mode = words.join(",");
         }
         MountSource::Image(name) => {
-            // Of all images, only project files can be writable, because they are mounted as a
-            // copy.
+            // Of all images, only uploaded bind mounts can be writable, because they are mounted as
+            // a copy.
             point.writable &= repository_of(&name).is_some();
             point.name = name;
         }

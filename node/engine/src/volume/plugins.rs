@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shoal_model::Labels;
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use shoal_model::volume::VolumePlugin;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt as _;
@@ -127,7 +127,9 @@ impl Plugins {
             message: err.to_string(),
         };
         if !plugin.provides_volumes(WORK_TIMEOUT).await.map_err(absent)? {
-            return Err(EngineError::bad_setting(format!("plugin {name:?} is no volume driver")));
+            return Err(EngineError::bad_setting(format!(
+                "plugin {name:?} is not a volume driver"
+            )));
         }
         Ok(plugin)
     }

@@ -1,17 +1,17 @@
-//! The files in a node's copy of project files. Containers may change a copy at any time, so every
-//! path is resolved inside it. Everything here blocks.
+//! The files in a node's copy of an uploaded bind mount. Containers may change a copy at any time,
+//! so every path is resolved inside it. Everything here blocks.
 //!
-//! The copy of a folder is the whole volume, and that of a file is [`CONTENT`] in it. Each file
+//! The copy of a directory is the whole volume, and that of a file is [`CONTENT`] in it. Each file
 //! gets a time just before the volume's creation. So a web server's caches notice a new version,
-//! and a file with another time is one that a container has written. A container can also
-//! set that time, so [`HASHES_FILE`] has the last word.
+//! and a file with another time is one that a container has written. A container can also set that
+//! time, so [`HASHES_FILE`] has the last word.
 
 use crate::info::VolumeInfo;
 use nix::fcntl::AtFlags;
 use nix::unistd::fchownat;
-use shoal_model::digest::Algorithm;
-use shoal_model::hash::Hasher;
-use shoal_model::project_files::{BYTES_MAX, CONTENT, ENTRIES_MAX, Written};
+use shoal_model::image::digest::Algorithm;
+use shoal_model::image::hash::Hasher;
+use shoal_model::storage::uploaded_mount::{BYTES_MAX, CONTENT, ENTRIES_MAX, Written};
 use shoal_tree::{Clash, Entry, Extractor, Kind, Node, Packer, Root, TreeNode as _, path_of};
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
@@ -37,8 +37,8 @@ pub(crate) fn fill(content: &Node, to: &Path, volume: &VolumeInfo) -> io::Result
     let root = Root::open(to)?;
     let mut extractor = Extractor::new(&root, Path::new("/"), Clash::Refuse);
     let mtime = (original_time(volume), 0);
-    // A deployer can build an image that is named like project files, with anything in it. So
-    // devices, set-id bits and extended attributes are dropped.
+    // A deployer can build an image that is named like that of an uploaded bind mount, with
+    // anything in it. So devices, set-id bits and extended attributes are dropped.
     let mut sink = |entry: Entry, data: &mut dyn BufRead| {
         if matches!(entry.kind, Kind::CharDevice | Kind::BlockDevice) {
             return Ok(());
@@ -64,8 +64,8 @@ pub(crate) fn fill(content: &Node, to: &Path, volume: &VolumeInfo) -> io::Result
     fs::write(volume.mountpoint.with_file_name(HASHES_FILE), hashes)
 }
 
-/// A file that a container has written, or a folder that it has made too large to search. New
-/// owners and modes don't count, nor do empty folders and mount points.
+/// A file that a container has written, or a directory that it has made too large to search. New
+/// owners and modes don't count, nor do empty directories and mount points.
 pub(crate) fn first_written(volume: &VolumeInfo) -> io::Result<Option<Written>> {
     // A second is subtracted, because the kernel's clock for file times lags a little.
     let began = SystemTime::now() - Duration::from_secs(1);
@@ -75,7 +75,7 @@ pub(crate) fn first_written(volume: &VolumeInfo) -> io::Result<Option<Written>> 
         lines => (lines?, fs::metadata(&record)?.mtime()),
     };
     let sent: BTreeSet<&[u8]> = lines.split(|byte| *byte == b'\n').collect();
-    // Only those files are read that the kernel has seen change, or whose folder may have moved.
+    // Only those files are read that the kernel has seen change, or whose directory may have moved.
     let mut touched: Option<PathBuf> = None;
     let mut entries = 0_u64;
     let mut found = None;
@@ -101,7 +101,7 @@ pub(crate) fn first_written(volume: &VolumeInfo) -> io::Result<Option<Written>> 
         // If this fails, the next search only reads more.
         drop(File::open(&record).and_then(|file| file.set_modified(began)));
     }
-    Ok(found.map(|path| if path == CONTENT { Written::File } else { Written::InFolder(path) }))
+    Ok(found.map(|path| if path == CONTENT { Written::File } else { Written::InDirectory(path) }))
 }
 
 fn has_content(node: &Node) -> bool {

@@ -4,7 +4,7 @@
 //! here deletes a volume: the one that is in the way gets another name.
 
 use super::actor::{ANONYMOUS_LABEL, VolumeActor};
-use super::marks::{Mark, Stamp};
+use super::marks::{GenerationMarker, Mark};
 use super::{RECORD_FILE, STAGED, VolumeDir, VolumeRecord, btrfs};
 use crate::actors::message;
 use crate::disk::{self, blocking};
@@ -17,10 +17,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Is part of the name of every volume that was set aside.
+/// Part of the name of every retained volume.
 const ASIDE: &str = ".aside-";
 
-/// Leaves room in a name for [`ASIDE`] and two numbers.
+/// Leaves enough characters in a name for [`ASIDE`] and two numbers.
 const ASIDE_STEM_CHARS_MAX: usize = 200;
 
 /// The volume that an operation is to put on this node.
@@ -28,9 +28,9 @@ const ASIDE_STEM_CHARS_MAX: usize = 200;
 pub struct VolumeStage {
     pub operation: OperationId,
     pub name: String,
-    /// The stamp of the staged data, with the epoch that begins when the volume switches to this
-    /// data.
-    pub stamp: Stamp,
+    /// The generation marker of the staged data, with the epoch that begins when the volume
+    /// switches to this data.
+    pub marker: GenerationMarker,
     pub layout: Layout,
     /// The size of the image, for [`Layout::Btrfs`] on a data root of another kind.
     pub size_bytes: Option<u64>,
@@ -45,7 +45,7 @@ pub struct VolumeStage {
 pub struct StagedVolume {
     pub operation: OperationId,
     /// `None` if a crash has cut its creation short.
-    pub stamp: Option<Stamp>,
+    pub marker: Option<GenerationMarker>,
     /// It is whole and on the disk, and must not be written any more.
     pub is_sealed: bool,
     pub data: PathBuf,
@@ -56,7 +56,7 @@ pub struct StagedVolume {
 /// A volume of this node, as the cluster knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalVolume {
-    pub stamp: Option<Stamp>,
+    pub marker: Option<GenerationMarker>,
     pub layout: Layout,
     pub data: PathBuf,
     /// The directory with its record. The data of an image is not directly in it.
@@ -83,20 +83,20 @@ impl VolumeDir {
         self.data(name).canonicalize().unwrap_or_else(|_| self.data(name))
     }
 
-    /// Whether only a removal by name may delete the volume. Data with a stamp that no leader has
-    /// confirmed may be newer than all that the cluster knows.
+    /// Whether only a removal by name may delete the volume. Data with a generation marker that no
+    /// leader has confirmed may be newer than all that the cluster knows.
     pub(crate) fn is_precious(&self, name: &str) -> Result<bool> {
         let has = |mark: Mark| mark.is_on(&self.path(name));
-        let is_unknown = Stamp::read(&self.path(name))?
-            .is_some_and(|stamp| !self.2.confirmed.borrow().contains(&stamp));
+        let is_unknown = GenerationMarker::read(&self.path(name))?
+            .is_some_and(|marker| !self.2.confirmed.borrow().contains(&marker));
         Ok(is_unknown
             || has(Mark::Aside)?
             || has(Mark::Copied)?
             || has(Mark::Closed)?
-            || has(Mark::DataFolder)?)
+            || has(Mark::DataDirectory)?)
     }
 
-    /// All volumes that have a stamp, or were set aside.
+    /// All volumes that have a generation marker, or are retained.
     pub(crate) fn found(&self) -> Result<Vec<FoundData>> {
         let mut names = names(&self.0)?;
         names.retain(|name| !name.starts_with('.') && self.path(name).is_dir());
@@ -106,12 +106,13 @@ impl VolumeDir {
 
     pub(super) fn found_in(&self, name: &str) -> Result<Option<FoundData>> {
         let volume = self.path(name);
-        let stamp = Stamp::read(&volume)?.map(|stamp| (stamp.volume_id, stamp.epoch));
-        let is_aside = Mark::Aside.is_on(&volume)?;
-        Ok((stamp.is_some() || is_aside).then(|| FoundData {
+        let marker =
+            GenerationMarker::read(&volume)?.map(|marker| (marker.volume_id, marker.epoch));
+        let is_retained = Mark::Aside.is_on(&volume)?;
+        Ok((marker.is_some() || is_retained).then(|| FoundData {
             name: name.to_owned(),
-            stamp,
-            is_aside,
+            marker,
+            is_retained,
         }))
     }
 
@@ -136,16 +137,22 @@ impl VolumeDir {
             })?;
         }
         btrfs::mount(&volume)?;
-        Stamp::write(&volume, Some(stage.stamp))?;
+        GenerationMarker::write(&volume, Some(stage.marker))?;
         self.find_staged(stage.operation)
     }
 
     fn find_staged(&self, operation: OperationId) -> Result<StagedVolume> {
         let place = place(operation);
         let volume = self.path(&place);
-        let stamp = Stamp::read(&volume)?;
+        let marker = GenerationMarker::read(&volume)?;
         let is_sealed = Mark::Sealed.is_on(&volume)?;
-        Ok(StagedVolume { operation, stamp, is_sealed, data: self.real_data(&place), home: volume })
+        Ok(StagedVolume {
+            operation,
+            marker,
+            is_sealed,
+            data: self.real_data(&place),
+            home: volume,
+        })
     }
 
     pub(crate) fn staged(&self) -> Result<Vec<StagedVolume>> {
@@ -168,45 +175,45 @@ impl VolumeDir {
         self.remove(&place(operation))
     }
 
-    /// The name of the volume that was set aside with this stamp.
-    pub(crate) fn find_aside(&self, stamp: Stamp) -> Result<Option<String>> {
+    /// The name of the retained volume with this generation marker.
+    pub(crate) fn find_aside(&self, marker: GenerationMarker) -> Result<Option<String>> {
         for name in names(&self.0)?.into_iter().filter(|name| name.contains(ASIDE)) {
             let volume = self.path(&name);
-            if Mark::Aside.is_on(&volume)? && Stamp::read(&volume)? == Some(stamp) {
+            if Mark::Aside.is_on(&volume)? && GenerationMarker::read(&volume)? == Some(marker) {
                 return Ok(Some(name));
             }
         }
         Ok(None)
     }
 
-    pub(crate) fn stamp(&self, name: &str, stamp: Stamp) -> Result<()> {
+    pub(crate) fn marker(&self, name: &str, marker: GenerationMarker) -> Result<()> {
         let volume = self.path(name);
         Mark::Aside.set(&volume, false)?;
-        if Stamp::read(&volume)? != Some(stamp) {
-            self.free_stamp(stamp)?;
-            Stamp::write(&volume, Some(stamp))?;
+        if GenerationMarker::read(&volume)? != Some(marker) {
+            self.free_marker(marker)?;
+            GenerationMarker::write(&volume, Some(marker))?;
             self.2.changes.send_replace(());
         }
         Ok(())
     }
 
-    /// Makes a volume an ordinary local one, if it has this stamp.
-    pub(crate) fn unstamp(&self, name: &str, stamp: Stamp) -> Result<()> {
-        if Stamp::read(&self.path(name))? == Some(stamp) {
-            Stamp::write(&self.path(name), None)?;
+    /// Makes a volume an ordinary local one, if it has this generation marker.
+    pub(crate) fn unstamp(&self, name: &str, marker: GenerationMarker) -> Result<()> {
+        if GenerationMarker::read(&self.path(name))? == Some(marker) {
+            GenerationMarker::write(&self.path(name), None)?;
             self.2.changes.send_replace(());
         }
         Ok(())
     }
 
-    /// Gives the volume `from` a stamp, and renames it to `name`. The volumes of both names must be
-    /// closed, and have no runs.
+    /// Gives the volume `from` a generation marker, and renames it to `name`. The volumes of both
+    /// names must be closed, and have no runs.
     pub(crate) fn adopt(
         &self,
         records: &mut Records,
         from: &str,
         name: &str,
-        stamp: Stamp,
+        marker: GenerationMarker,
     ) -> Result<()> {
         let missing = || EngineError::NoSuch { object: "volume", name: from.to_owned() };
         let record = records.get(from).ok_or_else(missing)?;
@@ -215,10 +222,14 @@ impl VolumeDir {
         let old = self.path(from);
         let new = self.path(name);
         if new.exists() {
-            self.set_aside(records, name, Stamp::read(&new)?.map_or(0, |present| present.epoch))?;
+            self.set_aside(
+                records,
+                name,
+                GenerationMarker::read(&new)?.map_or(0, |present| present.epoch),
+            )?;
         }
         disk::write_record_and_spare(&old.join(RECORD_FILE), &record, disk::Durability::Synced)?;
-        self.stamp(from, stamp)?;
+        self.marker(from, marker)?;
         fs::rename(&old, &new).map_err(EngineError::disk("rename", old))?;
         records.remove(from);
         records.insert(name.to_owned(), record);
@@ -226,12 +237,12 @@ impl VolumeDir {
         disk::sync_dir(&self.0)
     }
 
-    /// Removes `stamp` from all volumes that were set aside. A cluster that was restored from a
-    /// backup counts some epochs a second time, and the old data must never be discarded in place
-    /// of the new data with that stamp.
-    fn free_stamp(&self, stamp: Stamp) -> Result<()> {
-        while let Some(other) = self.find_aside(stamp)? {
-            Stamp::write(&self.path(&other), None)?;
+    /// Removes `marker` from all retained volumes. A cluster that was restored from a backup counts
+    /// some epochs a second time, and the old data must never be discarded in place of the new data
+    /// with that generation marker.
+    fn free_marker(&self, marker: GenerationMarker) -> Result<()> {
+        while let Some(other) = self.find_aside(marker)? {
+            GenerationMarker::write(&self.path(&other), None)?;
         }
         Ok(())
     }
@@ -261,15 +272,15 @@ impl VolumeDir {
         Ok(aside)
     }
 
-    /// Turns a sealed staged volume into one that is set aside, and leaves the volume of its name
+    /// Turns a sealed staged volume into a retained volume, and leaves the volume of its name
     /// alone.
     pub(crate) fn set_staged_aside(
         &self,
         records: &mut Records,
         operation: OperationId,
     ) -> Result<String> {
-        let (record, stamp) = self.sealed(operation)?;
-        let aside = self.aside_name(&record.name, stamp.epoch);
+        let (record, marker) = self.sealed(operation)?;
+        let aside = self.aside_name(&record.name, marker.epoch);
         let from = self.path(&place(operation));
         Mark::Aside.set(&from, true)?;
         fs::rename(&from, self.path(&aside)).map_err(EngineError::disk("rename", from))?;
@@ -291,12 +302,15 @@ impl VolumeDir {
         aside
     }
 
-    /// The record of a sealed staged volume, and its stamp.
-    pub(crate) fn sealed(&self, operation: OperationId) -> Result<(VolumeRecord, Stamp)> {
+    /// The record of a sealed staged volume, and its generation marker.
+    pub(crate) fn sealed(
+        &self,
+        operation: OperationId,
+    ) -> Result<(VolumeRecord, GenerationMarker)> {
         let record = disk::read_record_or_spare(&self.path(&place(operation)).join(RECORD_FILE))?;
         match (record, self.find_staged(operation)?) {
-            (Some(record), StagedVolume { stamp: Some(stamp), is_sealed: true, .. }) => {
-                Ok((record, stamp))
+            (Some(record), StagedVolume { marker: Some(marker), is_sealed: true, .. }) => {
+                Ok((record, marker))
             }
             _ => Err(EngineError::NoSuch { object: "staged volume", name: operation.to_string() }),
         }
@@ -305,14 +319,14 @@ impl VolumeDir {
     /// Puts the operation's sealed staged volume in place. An existing volume of that name is set
     /// aside; it must be closed, and have no runs.
     pub(crate) fn activate(&self, records: &mut Records, operation: OperationId) -> Result<()> {
-        let (record, stamp) = self.sealed(operation)?;
+        let (record, marker) = self.sealed(operation)?;
         let from = self.path(&place(operation));
         let to = self.path(&record.name);
         if to.exists() {
-            let epoch = Stamp::read(&to)?.map_or(0, |old| old.epoch);
+            let epoch = GenerationMarker::read(&to)?.map_or(0, |old| old.epoch);
             self.set_aside(records, &record.name, epoch)?;
         }
-        self.free_stamp(stamp)?;
+        self.free_marker(marker)?;
         fs::rename(&from, &to).map_err(EngineError::disk("rename", from))?;
         records.insert(record.name.clone(), record);
         self.2.changes.send_replace(());

@@ -1,8 +1,8 @@
 //! Decides which records are a flood, and counts those.
 //!
-//! Each source has a leaky bucket: a user for each kind of action, a user's refusals, and a
-//! stranger's address. What overflows it stays out of the journal that the source shares with
-//! others, which gets a summary now and then.
+//! Each source has a leaky bucket: a user for each kind of action, a user's refusals, and the
+//! address of an unauthenticated client. What overflows it stays out of the journal that the source
+//! shares with others, which gets a summary now and then.
 
 use super::record::{NO_CREDENTIAL, Record};
 use shoal_model::Timestamp;
@@ -13,8 +13,8 @@ use std::time::Duration;
 
 /// A larger record counts as several.
 const RECORD_BYTES: usize = 512;
-/// How many addresses of strangers get a separate bucket. All others share one bucket for each
-/// reason of refusal, and there are few reasons.
+/// How many addresses of unauthenticated clients get a separate bucket. All others share one bucket
+/// for each reason of refusal, and there are few reasons.
 const STRANGERS_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,9 +59,9 @@ impl Budget {
                 let own = BudgetKey::Stranger(record.address.map(network), record.reason.clone());
                 // A request without a credential gets no separate bucket. Scanners come from many
                 // addresses, and must not take the buckets of those who try to get in.
-                let has_room = self.strangers.len() < STRANGERS_MAX
+                let has_space = self.strangers.len() < STRANGERS_MAX
                     && record.reason.as_deref() != Some(NO_CREDENTIAL);
-                let is_own = has_room || self.strangers.contains_key(&own);
+                let is_own = has_space || self.strangers.contains_key(&own);
                 (
                     &mut self.strangers,
                     if is_own { own } else { BudgetKey::Stranger(None, record.reason.clone()) },
@@ -128,8 +128,8 @@ fn summary(before: Option<Record>, record: &Record) -> Record {
     summary
 }
 
-/// The address under which a stranger is counted. An IPv6 address is cut to its /64, because one
-/// machine often has all of that.
+/// The address under which an unauthenticated client is counted. An IPv6 address is cut to its /64,
+/// because one machine often has all of that.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_with_endless_addresses_take_bounded_memory_and_room() {
+    fn outsiders_with_endless_addresses_take_bounded_memory_and_space() {
         let budget = &mut Budget::default();
         let from = |number: u32| Record {
             address: Some(IpAddr::V4(number.into())),

@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
-use shoal_model::alert::Trouble;
-use shoal_model::id::ReceiverId;
+use shoal_model::monitoring::alert::Trouble;
+use shoal_model::primitives::id::ReceiverId;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_wire::v1::audit::{AuditJournal, AuditOutcome};
 use std::collections::BTreeMap;
@@ -28,10 +28,10 @@ const DIRECTORY: &str = "audit";
 const QUEUE_MESSAGES_MAX: usize = 16_384;
 /// How many queued messages may be beginnings of requests. Refusals have a separate limit of the
 /// same size, so a flood of either leaves the rest of the queue to others.
-const ROOM_MESSAGES: usize = 1_024;
-/// How long a request waits for room in the writer's queue. A disk that hangs must not keep anybody
-/// from repairing the cluster.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(1);
+const SPACE_MESSAGES: usize = 1_024;
+/// How long a request waits for space in the writer's queue. A disk that hangs must not keep
+/// anybody from repairing the cluster.
+const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a reader waits for the writer.
 const WRITER_WAIT_MAX: Duration = Duration::from_secs(3);
 
@@ -95,8 +95,8 @@ impl AuditLog {
             shared: Arc::new(Shared { directory: data_root.join(DIRECTORY), ..Shared::default() }),
             queue: OnceLock::new(),
             requests: AtomicU64::new(0),
-            beginnings: Arc::new(Semaphore::new(ROOM_MESSAGES)),
-            refusals: Arc::new(Semaphore::new(ROOM_MESSAGES)),
+            beginnings: Arc::new(Semaphore::new(SPACE_MESSAGES)),
+            refusals: Arc::new(Semaphore::new(SPACE_MESSAGES)),
             reading: Arc::new(Semaphore::new(1)),
             deliveries: Mutex::default(),
         }));
@@ -119,31 +119,32 @@ impl AuditLog {
     /// Notes that a request begins. It waits while requests come faster than the disk takes them.
     pub fn begin(&self, record: Record) -> BoxFuture<'_, RequestId> {
         Box::pin(async move {
-            let room = timeout(ROOM_WAIT_MAX, Arc::clone(&self.0.beginnings).acquire_owned()).await;
+            let space =
+                timeout(SPACE_WAIT_MAX, Arc::clone(&self.0.beginnings).acquire_owned()).await;
             let number = self.0.requests.fetch_add(1, Ordering::Relaxed);
-            let room = room.ok().and_then(Result::ok);
-            self.send(Message::Open { number, record: Box::new(record), _room: room });
+            let space = space.ok().and_then(Result::ok);
+            self.send(Message::Open { number, record: Box::new(record), _space: space });
             RequestId(number)
         })
     }
 
     /// Notes more about a request that has not ended.
     pub fn amend(&self, RequestId(number): RequestId, record: Record) {
-        self.send(Message::Open { number, record: Box::new(record), _room: None });
+        self.send(Message::Open { number, record: Box::new(record), _space: None });
     }
 
     /// Queues a record, which ends `request` if there is one. It never waits.
     pub fn write(&self, request: Option<RequestId>, record: Record) {
-        let mut room = None;
+        let mut space = None;
         if request.is_none() && (record.outcome == AuditOutcome::Refused || record.user.is_none()) {
-            room = Arc::clone(&self.0.refusals).try_acquire_owned().ok();
-            if room.is_none() {
+            space = Arc::clone(&self.0.refusals).try_acquire_owned().ok();
+            if space.is_none() {
                 self.0.shared.skipped.fetch_add(1, Ordering::Relaxed);
                 return;
             }
         }
         let number = request.map(|request| request.0);
-        if !self.send(Message::Write { number, record: Box::new(record), _room: room }) {
+        if !self.send(Message::Write { number, record: Box::new(record), _space: space }) {
             self.0.shared.lost.fetch_add(1, Ordering::Relaxed);
             *self.0.shared.problem.lock() = Some("the disk is too slow".to_owned());
         }
@@ -213,7 +214,7 @@ impl AuditLog {
         written.ok_or_else(|| RpcError::new(ErrorCode::Unavailable, text))
     }
 
-    /// Returns whether the queue had room.
+    /// Returns whether the queue had space.
     fn send(&self, message: Message) -> bool {
         self.queue().try_send(message).is_ok()
     }

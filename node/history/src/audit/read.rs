@@ -47,8 +47,8 @@ impl Query {
     /// Whether the filters let `record` pass.
     pub fn matches(&self, record: &Record) -> bool {
         let object = record.object.as_deref().unwrap_or_default();
-        // The subject counts only in records with a user, because a stranger's subject may be any
-        // text, even a user's name.
+        // The subject counts only in records with a user, because an unauthenticated client's
+        // subject may be any text, even a user's name.
         let subject = record.subject.as_ref().filter(|_| record.user.is_some());
         let is_user = |name: &String| record.user.as_ref() == Some(name) || subject == Some(name);
         // An object that was not found has no stack, but its name tells which one was meant.
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stranger_is_not_found_under_the_name_that_it_claims() {
+    fn a_outsider_is_not_found_under_the_name_that_it_claims() {
         let query = Query { user: Some("anna".to_owned()), ..Query::default() };
         let stranger = Record { subject: Some("anna".to_owned()), ..Record::default() };
         assert!(!query.matches(&stranger));

@@ -2,16 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
-use shoal_model::error::printable_bytes;
+use shoal_model::primitives::error::printable_bytes;
 use shoal_wire::v1::audit::{AuditJournal, AuditKind, AuditOutcome, AuditRecord, AuditVia};
 use std::net::IpAddr;
 
 const TEXT_BYTES_MAX: usize = 256;
 
-/// The [`Record::reason`] for a stranger who has shown nothing at all.
+/// The [`Record::reason`] for a client that presented no credentials.
 pub const NO_CREDENTIAL: &str = "no credential";
 
-/// Each journal with its room on the disk, in the order of their variants.
+/// Each journal with its disk space limit, in the order of their variants.
 pub(super) const JOURNALS: [(AuditJournal, u64); 4] = [
     (AuditJournal::Actions, 128 << 20),
     (AuditJournal::Excess, 32 << 20),

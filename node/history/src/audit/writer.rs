@@ -23,12 +23,12 @@ const SUMMARY_PERIOD: Duration = Duration::from_mins(5);
 /// Records of actions that wait in memory while the disk takes none.
 const BACKLOG_RECORDS_MAX: usize = 4_096;
 
-/// What the thread is asked to do. A permit is its sender's room in the queue.
+/// What the thread is asked to do. A permit is its sender's slot in the queue.
 pub(super) enum Message {
     /// A request has begun, or more is known about it.
-    Open { number: u64, record: Box<Record>, _room: Option<OwnedSemaphorePermit> },
+    Open { number: u64, record: Box<Record>, _space: Option<OwnedSemaphorePermit> },
     /// A record, which ends the request with `number`.
-    Write { number: Option<u64>, record: Box<Record>, _room: Option<OwnedSemaphorePermit> },
+    Write { number: Option<u64>, record: Box<Record>, _space: Option<OwnedSemaphorePermit> },
     /// Answered once all that came before it is written.
     Flush { with_summaries: bool, done: oneshot::Sender<()> },
 }
@@ -162,7 +162,7 @@ impl Writer {
             let synced = synced.and_then(|()| self.open.sync());
             self.note_failure(synced);
         }
-        // Only a write shows that a disk has room again, so the file of open requests is rewritten
+        // Only a write shows that a disk has space again, so the file of open requests is rewritten
         // as a test.
         if self.backlog.is_empty() && self.shared.problem.lock().is_some() {
             self.is_dirty = true;
@@ -243,7 +243,7 @@ impl Writer {
     fn note_failure(&self, outcome: io::Result<()>) {
         let Err(err) = outcome else { return };
         if self.shared.problem.lock().replace(err.to_string()).is_none() {
-            tracing::error!(%err, "failed to write the audit log; free some room on its disk");
+            tracing::error!(%err, "failed to write the audit log; free some disk space");
         }
     }
 }

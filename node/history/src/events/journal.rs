@@ -8,7 +8,7 @@ use crate::merge::by_time;
 use futures_util::future::{self, BoxFuture};
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use shoal_model::Timestamp;
-use shoal_model::event::{Event, EventType};
+use shoal_model::monitoring::event::{Event, EventType};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_wire::v1::event::TAIL_EVENTS_MAX;
 use std::io;
@@ -18,8 +18,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot};
 
-/// The names and size limits of the two lanes: one for events within their quota, and one for all
-/// others. The first has room for a day, plus the file that is being dropped and the unused ends of
+/// The names and size limits of the two file series: one for events within their quota, and one for
+/// all others. The first holds one day, plus the file that is being dropped and the unused ends of
 /// files.
 const LANES: [(&str, u64); 2] =
     [("events", DAY_BYTES_MAX + 4 * SEGMENT_BYTES_MAX), ("noisy-events", 16 << 20)];
@@ -132,7 +132,7 @@ impl Journal {
         })
     }
 
-    /// The records of one lane. Without a tail, only one file is in memory at a time.
+    /// The records of one file series. Without a tail, only one file is in memory at a time.
     async fn past(
         self,
         lane: PathBuf,

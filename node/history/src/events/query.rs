@@ -4,8 +4,8 @@
 use super::record::Record;
 use serde::{Deserialize, Serialize};
 use shoal_model::access::Access;
-use shoal_model::event::{Event, EventType, NODE_ID_LABEL, SERVICE_NAME_LABEL, Scope};
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::monitoring::event::{Event, EventType, NODE_ID_LABEL, SERVICE_NAME_LABEL, Scope};
 use shoal_model::{NodeId, Timestamp};
 use std::collections::BTreeMap;
 

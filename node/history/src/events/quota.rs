@@ -5,7 +5,7 @@
 //! admitted within a day fit into [`DAY_BYTES_MAX`].
 
 use shoal_model::Timestamp;
-use shoal_model::event::{Event, SERVICE_NAME_LABEL};
+use shoal_model::monitoring::event::{Event, SERVICE_NAME_LABEL};
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl Quota {
         let cost = NODE_BUCKET.mul_f64(bytes as f64 / NODE_BUCKET_BYTES as f64);
         let node = now.max(self.node).plus(cost);
         // The two buckets share one limit: the fuller the node's is, the emptier the source's must
-        // be. So even many noisy sources leave room for a rare event.
+        // be. So even many noisy sources leave capacity for a rare event.
         let levels = source.since(now).div_duration_f64(SOURCE_BUCKET)
             + node.since(now).div_duration_f64(NODE_BUCKET);
         let is_admitted = levels <= 1.0;
@@ -72,7 +72,7 @@ fn source(event: &Event) -> impl std::hash::Hash {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::event::EventType;
+    use shoal_model::monitoring::event::EventType;
 
     const BYTES: usize = 700;
 
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn many_noisy_sources_stay_within_a_day_and_leave_room_for_a_quiet_one() {
+    fn many_noisy_sources_stay_within_a_day_and_leave_space_for_a_quiet_one() {
         let quota = &mut Quota::default();
         let end = Timestamp::from_seconds(86_399);
         let bytes = day(quota, 400, 300);

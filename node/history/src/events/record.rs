@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
-use shoal_model::error::printable;
-use shoal_model::event::{Event, EventType};
-use shoal_model::quote::Quote;
+use shoal_model::monitoring::event::{Event, EventType};
+use shoal_model::primitives::error::printable;
+use shoal_model::primitives::quote::Quote;
 use std::collections::BTreeMap;
 
 const TEXT_CHARS_MAX: usize = 256;
@@ -94,7 +94,7 @@ fn attributes(event: &Event) -> BTreeMap<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::event::SERVICE_NAME_LABEL;
+    use shoal_model::monitoring::event::SERVICE_NAME_LABEL;
 
     #[test]
     fn of_a_command_line_only_the_program_is_kept() {

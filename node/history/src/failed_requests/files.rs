@@ -6,7 +6,7 @@
 use crate::day::BLOCK_BYTES;
 use crate::lane::{checked, with_checksum};
 use shoal_atomic_file::{Durability, state};
-use shoal_model::failed_requests::{
+use shoal_model::route::failed_requests::{
     ANSWER_RECORDS_MAX, FailedRequest, KEEP, ReadFailedRequests, thin,
 };
 use shoal_model::{ServiceId, Timestamp};
@@ -34,7 +34,7 @@ pub(super) struct Files {
     /// fail just when the disk is full.
     unwritten: Vec<FailedRequest>,
     /// How much may be appended before the files are measured again.
-    room_bytes: u64,
+    space_bytes: u64,
     pruned_day: Option<i64>,
     hiding: HidingRoutes,
 }
@@ -52,7 +52,7 @@ impl Files {
             dir,
             bytes_max,
             unwritten: Vec::new(),
-            room_bytes: 0,
+            space_bytes: 0,
             pruned_day: None,
             hiding: BTreeSet::new(),
         }
@@ -106,7 +106,7 @@ impl Files {
             }
         }
         let is_new_day = self.pruned_day.replace(day_of(now)) != Some(day_of(now));
-        if (is_new_day || self.room_bytes == 0)
+        if (is_new_day || self.space_bytes == 0)
             && let Err(err) = self.prune(now)
         {
             tracing::debug!(%err, "failed to prune the failed requests");
@@ -153,7 +153,7 @@ impl Files {
         let mut file = File::options().append(true).create(true).mode(0o600).open(path)?;
         let length = file.metadata()?.len();
         let lines = lines(records)?;
-        self.room_bytes = self.room_bytes.saturating_sub(BLOCK_BYTES.max(lines.len() as u64));
+        self.space_bytes = self.space_bytes.saturating_sub(BLOCK_BYTES.max(lines.len() as u64));
         // A partial write is truncated, or its records would be counted twice after the next
         // attempt.
         file.write_all(&lines).or_else(|err| file.set_len(length).and(Err(err)))
@@ -185,7 +185,7 @@ impl Files {
             bytes -= file.bytes - left;
             file.bytes = left;
         }
-        self.room_bytes = self.bytes_max.saturating_sub(bytes);
+        self.space_bytes = self.bytes_max.saturating_sub(bytes);
         Ok(())
     }
 
@@ -246,7 +246,7 @@ fn records(path: &Path) -> io::Result<Vec<FailedRequest>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_model::failed_requests::total;
+    use shoal_model::route::failed_requests::total;
 
     const BYTES_MAX: u64 = 64 << 10;
 

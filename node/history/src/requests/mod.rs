@@ -10,7 +10,7 @@ use crate::usage::READS_AT_ONCE_MAX;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use series::{Fold, checked_subject};
-use shoal_model::request_counts::{RequestCounts, RequestSubject};
+use shoal_model::route::request_counts::{RequestCounts, RequestSubject};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;

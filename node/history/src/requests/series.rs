@@ -3,9 +3,9 @@
 
 use crate::usage::Span;
 use serde::{Deserialize, Serialize};
-use shoal_model::error::printable;
-use shoal_model::ingress::DURATION_BOUNDS_MS;
-use shoal_model::request_counts::{RequestCounts, RequestSubject};
+use shoal_model::primitives::error::printable;
+use shoal_model::route::proxy::DURATION_BOUNDS_MS;
+use shoal_model::route::request_counts::{RequestCounts, RequestSubject};
 use shoal_wire::v1::route_traffic::{DurationBucket, RouteTraffic, TrafficSeries, TrafficTotal};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

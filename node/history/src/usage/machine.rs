@@ -5,11 +5,10 @@ use shoal_wire::v1::usage::Reading;
 use std::path::Path;
 use std::{fs, io};
 
-/// The kernel counts processor time in hundredths of a second on every architecture that Shoal runs
-/// on.
+/// The kernel counts CPU time in hundredths of a second on every architecture that Shoal runs on.
 const TICK_NS: u64 = 10_000_000;
 
-/// Reads the machine's processors and memory. The list of containers is left empty.
+/// Reads the machine's CPUs and memory. The list of containers is left empty.
 ///
 /// # Errors
 /// When `/proc` can't be read.

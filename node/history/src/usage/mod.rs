@@ -25,8 +25,8 @@ use tokio::sync::{Semaphore, watch};
 
 /// The longest time between two samples.
 pub const PERIOD_MAX: Duration = Duration::from_secs(60);
-/// Queries that read the files at a time, so that open dashboards can't take all processors from
-/// the containers.
+/// Queries that read the files at a time, so that open dashboards can't take all CPUs from the
+/// containers.
 pub(crate) const READS_AT_ONCE_MAX: usize = 2;
 
 /// Takes the samples, and answers queries about them. Clones share both.

@@ -30,7 +30,7 @@ pub struct Subject {
 /// The fields are those of [`shoal_wire::v1::usage_history::UsageSeries`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Values {
-    /// 1,000 is one busy processor.
+    /// 1,000 is one busy CPU.
     pub milli_cpus: u64,
     pub memory_bytes: u64,
     /// The memory in use without any cache. It is only for the autoscaler, and is not kept in the

@@ -4,8 +4,8 @@
 use super::machine;
 use super::sample::{Sample, Subject, Values};
 use shoal_engine::{ContainerInfo, Counters, Meter, NodeGroup};
-use shoal_model::error::printable;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::primitives::error::printable;
 use shoal_model::{ContainerId, Timestamp};
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -3,7 +3,7 @@
 use super::sample::{IS_RATE, Row, Sample, Subject};
 use super::sampler::NAME_CHARS_MAX;
 use serde::{Deserialize, Serialize};
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use shoal_wire::v1::usage_history::{UsageHistory, UsageSeries};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -203,8 +203,7 @@ fn series(name: String, steps: &Steps, recorded_s: &[u64]) -> UsageSeries {
     series
 }
 
-/// Keeps the parts that have used the most of the processors or of the memory, which `weight`
-/// gives, in their order.
+/// Keeps the parts that have used the most CPU or memory, which `weight` gives, in their order.
 fn largest<T>(parts: Vec<T>, weight: impl Fn(&T) -> [u128; 2]) -> Vec<T> {
     let weights: Vec<_> = parts.iter().map(weight).collect();
     let [cpu, memory] =

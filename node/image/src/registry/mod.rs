@@ -22,11 +22,11 @@ use hyper::{Method, Response, StatusCode, header};
 use session::Session;
 use shoal_backoff::Backoff;
 use shoal_http::{Certificates, Client, Payload, Reach, RequestError, Trust, Url, parse_url};
-use shoal_model::digest::{DOCUMENT_BYTES_MAX, Digest};
-use shoal_model::error::chain;
-use shoal_model::hash::Hasher;
-use shoal_model::reference::Reference;
-use shoal_model::stack_images;
+use shoal_model::image::digest::{DOCUMENT_BYTES_MAX, Digest};
+use shoal_model::image::hash::Hasher;
+use shoal_model::image::reference::Reference;
+use shoal_model::image::stack_images;
+use shoal_model::primitives::error::chain;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -75,10 +75,10 @@ pub enum RegistryError {
         #[source]
         err: RequestError,
     },
-    /// The registry's certificate is from an authority that this machine does not trust.
+    /// The registry's certificate is from a CA that this machine does not trust.
     #[error(
-        "the registry `{registry}` has a certificate of an unknown authority: put the authority's certificate into \
-         `{}/{registry}/ca.crt`, or into the system's store", certs_dir.display()
+        "the registry `{registry}` has a certificate from an unknown CA: put the CA's certificate \
+         into `{}/{registry}/ca.crt`, or into the system's store", certs_dir.display()
     )]
     UnknownAuthority {
         registry: String,
@@ -290,7 +290,7 @@ impl Registry {
         let server = if host == "docker.io" { "registry-1.docker.io" } else { host };
         let origin = format!("{protocol}://{server}");
         let reach = match (&options.reach, parse_url(&origin)) {
-            // A stranger's registry must not send the daemon to this machine's own services.
+            // An untrusted registry must not send the daemon to this machine's own services.
             (Reach::Anywhere, Ok(url)) if !insecure => {
                 Reach::From(url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned())
             }

@@ -6,7 +6,7 @@ use super::session::Session;
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use shoal_http::{Client, Proxies, Trust, read_body};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;

@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use hyper::header::{self, HeaderName};
 use hyper::{Method, Response, StatusCode};
 use shoal_http::{OnSent, Payload, RequestError, Url, parse_url, resolve};
-use shoal_model::digest::Digest;
+use shoal_model::image::digest::Digest;
 use std::fs::File;
 use std::sync::Arc;
 

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use hyper::{Method, header};
 use serde_json::Value;
 use shoal_http::{RequestError, parse_url, read_body};
-use shoal_model::digest::DOCUMENT_BYTES_MAX;
-use shoal_model::digest::Digest;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::DOCUMENT_BYTES_MAX;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::reference::Reference;
 
 /// Pages of a catalogue or of a list of tags.
 const PAGES_MAX: usize = 1000;

@@ -5,15 +5,15 @@ use crate::image::Image;
 use crate::index::{Index, KeepReason, Origin};
 use crate::manifest::{DOCKER_MANIFEST, OCI_MANIFEST};
 use crate::store::{ImageStore, Inner};
-use shoal_model::digest::Digest;
-use shoal_model::hash::sha256;
-use shoal_model::images::{
+use shoal_model::image::digest::Digest;
+use shoal_model::image::hash::sha256;
+use shoal_model::image::reference::Reference;
+use shoal_model::image::stack_images::{ReleaseImage, StackImage, stack_of};
+use shoal_model::messages::images::{
     HOLDINGS_MAX, HeldImage, IndexPin, NAMES_PER_IMAGE_MAX, PLATFORMS_PER_IMAGE_MAX, Pin,
     Provenance,
 };
-use shoal_model::reference::Reference;
 use shoal_model::spec::Platform;
-use shoal_model::stack_images::{ReleaseImage, StackImage, stack_of};
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 

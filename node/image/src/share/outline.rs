@@ -7,9 +7,9 @@ use crate::pull::{INDEX_DEPTH_MAX, PullError};
 use crate::registry::{Registry, RegistryAuth, RegistryError};
 use crate::store::ImageStore;
 use bytes::Bytes;
-use shoal_model::digest::Digest;
-use shoal_model::hash::sha256;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::hash::sha256;
+use shoal_model::image::reference::Reference;
 use std::io;
 use tokio::sync::mpsc;
 

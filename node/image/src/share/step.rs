@@ -6,7 +6,7 @@ use crate::image::Layer;
 use crate::store::{ImageLease, ImageStore};
 use futures_util::future::BoxFuture;
 use shoal_model::Timestamp;
-use shoal_model::digest::Digest;
+use shoal_model::image::digest::Digest;
 use tokio::io::AsyncRead;
 
 /// The result of a step.

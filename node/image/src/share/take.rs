@@ -11,9 +11,9 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
-use shoal_model::digest::Digest;
-use shoal_model::hash::Hasher;
-use shoal_model::reference::Reference;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::hash::Hasher;
+use shoal_model::image::reference::Reference;
 use shoal_tree::disk::Pace;
 use shoal_tree::disk::READ_BYTES;
 use shoal_tree::disk::{WRITE_BACK_BYTES, start_write_back};
@@ -169,7 +169,7 @@ impl Intake {
     /// An empty part for each blob that the store lacks, lowest first. Blocks.
     ///
     /// # Errors
-    /// The disk has no room for them, or fails.
+    /// The disk has no space for them, or fails.
     pub fn parts(&self) -> Result<Vec<Arc<Part>>, ContentError> {
         let content = &self.store.inner.content;
         let mut parts = Vec::<Arc<Part>>::new();

@@ -1,7 +1,7 @@
 //! Makes small images: tars entry by entry, docker archives, OCI layouts.
 
 use shoal_image::{ImageStore, ImageStoreOptions, sha256};
-pub(crate) use shoal_model::error::chain;
+pub(crate) use shoal_model::primitives::error::chain;
 use shoal_tree::unpack::UnpackLimits;
 use std::io::{Cursor, Write};
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 
 use crate::process::{self, Process, ReservedPort};
 use shoal_model::ServiceId;
-use shoal_model::ingress::{IngressState, ProxyRoute, SiteCertificate};
+use shoal_model::route::proxy::{IngressState, ProxyRoute, SiteCertificate};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

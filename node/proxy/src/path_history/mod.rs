@@ -9,10 +9,10 @@ mod traffic_tests;
 use crate::meter::hash;
 use crate::reception::Asked;
 use parking_lot::Mutex;
-use shoal_model::error::printable_bytes;
-use shoal_model::ingress::{FAILING_PATHS_MAX, FailingPath, PATH_NAME_BYTES_MAX};
-use shoal_model::path_pattern;
-use shoal_model::quote::Quote;
+use shoal_model::primitives::error::printable_bytes;
+use shoal_model::primitives::quote::Quote;
+use shoal_model::route::path_pattern;
+use shoal_model::route::proxy::{FAILING_PATHS_MAX, FailingPath, PATH_NAME_BYTES_MAX};
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
@@ -57,7 +57,7 @@ pub(crate) enum Outcome {
 #[derive(Clone, Copy)]
 pub(crate) struct Ending {
     pub(crate) outcome: Outcome,
-    /// The hash of the visitor's address.
+    /// The hash of the client's address.
     pub(crate) client: u32,
     pub(crate) version: u64,
     pub(crate) at: Instant,

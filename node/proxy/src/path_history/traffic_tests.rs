@@ -4,9 +4,9 @@
 use super::Outcome::{Failed, Refused, Served};
 use super::{Ending, Outcome, PathHistory};
 use crate::reception::Asked;
-use shoal_model::ingress::FailingPaths;
 use shoal_model::route::RouteKey;
-use shoal_rules::judge::broken_paths;
+use shoal_model::route::proxy::FailingPaths;
+use shoal_rules::release_analysis::broken_paths;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::{Duration, Instant};
 
@@ -89,7 +89,7 @@ fn a_path_that_fails_or_refuses_as_often_as_ever_raises_no_alarm() {
 }
 
 #[test]
-fn a_few_strangers_whose_requests_never_work_raise_no_alarm() {
+fn a_few_outsiders_whose_requests_never_work_raise_no_alarm() {
     for (version, badly) in [(1, Failed), (2, Failed), (2, Refused)] {
         for mut site in sites(0, badly) {
             site.version = version;

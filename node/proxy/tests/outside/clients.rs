@@ -1,4 +1,4 @@
-//! Other people's clients and judges. `cargo xtask long` installs them.
+//! Other people's clients and conformance checkers. `cargo xtask long` installs them.
 
 use crate::process::Process;
 use crate::site::{Site, Tasks, echo};

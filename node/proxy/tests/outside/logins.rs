@@ -35,7 +35,7 @@ fn log_in(client: &mut Wire, credentials: &str) -> String {
 }
 
 #[test]
-fn a_connection_with_a_login_serves_its_own_client_and_no_stranger() {
+fn a_connection_with_a_login_serves_its_own_client_and_no_outsider() {
     let tasks = binding_tasks();
     let mut site = Site::new(tasks.port);
     site.ready(tasks.port, &[1, 2, 3]);

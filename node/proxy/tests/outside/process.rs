@@ -1,8 +1,8 @@
 //! Runs the example `serve`. The benchmark shares this file with the tests.
 
 use shoal_model::cluster::Redacted;
-use shoal_model::ingress::{Backend, Backends, IngressState, ProxyRoute, SiteCertificate};
 use shoal_model::route::RouteOptions;
+use shoal_model::route::proxy::{Backend, Backends, IngressState, ProxyRoute, SiteCertificate};
 use shoal_model::{NodeId, ServiceId, TaskId};
 use socket2::{Domain, Socket, Type};
 use std::io::{BufRead, BufReader, Write};
@@ -71,7 +71,7 @@ impl ReservedPort {
     }
 }
 
-/// Makes `NAME.crt` and `NAME.key` in `dir`, for these hosts. The certificate is its own authority.
+/// Makes `NAME.crt` and `NAME.key` in `dir`, for these hosts. The certificate is self-signed.
 pub(crate) fn certificate(dir: &Path, name: &str, hosts: &[&str]) -> SiteCertificate {
     let words = format!(
         "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 80 -subj /CN={} \

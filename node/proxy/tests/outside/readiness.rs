@@ -2,7 +2,7 @@
 
 use crate::site::{Site, get, tcp};
 use crate::wire::Wire;
-use shoal_model::entrance::READY_PATH;
+use shoal_model::ingress::READY_PATH;
 use std::io::Write as _;
 
 /// The status of the answer to a request over plain HTTP from 127.0.0.`client`.

@@ -4,9 +4,9 @@
 use crate::process;
 use crate::site::{SHORT, Tasks, echo, get, request, tcp};
 use crate::wire::{Message, Wire, until};
-use shoal_model::failed_requests::{Cause, FailedRequest, SLOW_AFTER};
-use shoal_model::ingress::{IngressState, ProxyRoute};
 use shoal_model::route::RouteTls;
+use shoal_model::route::failed_requests::{Cause, FailedRequest, SLOW_AFTER};
+use shoal_model::route::proxy::{IngressState, ProxyRoute};
 use shoal_proxy::{Limits, Proxy, Scheme};
 use std::thread::sleep;
 use tokio::runtime::Runtime;

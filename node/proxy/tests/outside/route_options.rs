@@ -7,11 +7,11 @@ use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use shoal_model::cluster::Redacted;
-use shoal_model::ingress::ProxyRoute;
-use shoal_model::route_options::{
+use shoal_model::route::options::{
     Compression, Cors, CountedBy, ErrorPages, PageService, PageSource, RateLimit, RequestHeader,
     Stage,
 };
+use shoal_model::route::proxy::ProxyRoute;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::sync::Arc;

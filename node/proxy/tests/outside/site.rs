@@ -6,7 +6,7 @@ use crate::wire::{Message, WAIT_MAX, Wire};
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, pem::PemObject};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-use shoal_model::ingress::{IngressState, ProxyRoute};
+use shoal_model::route::proxy::{IngressState, ProxyRoute};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::Duration;

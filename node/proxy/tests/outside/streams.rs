@@ -1,4 +1,4 @@
-//! What flows for long: web sockets, event streams, and large bodies.
+//! What flows for long: WebSockets, event streams, and large bodies.
 
 use crate::frames::Frames;
 use crate::site::{Site, Tasks, echo, get, request, tcp};
@@ -14,7 +14,7 @@ pub(crate) const CHUNKED: &str =
 /// A client's frame with the text `hi` and a mask of zeros, and a server's.
 pub(crate) const HI: (&[u8], &[u8]) = (b"\x81\x82\0\0\0\0hi", b"\x81\x02hi");
 
-/// The server of a web socket (RFC 6455) that sends short messages back.
+/// The server of a WebSocket (RFC 6455) that sends short messages back.
 pub(crate) fn web_socket(head: &Message, wire: &mut Wire) -> Option<()> {
     assert_eq!(head.get("upgrade"), Some("websocket"));
     assert_eq!(head.get("connection")?.to_ascii_lowercase(), "upgrade");

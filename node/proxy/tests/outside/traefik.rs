@@ -1,4 +1,4 @@
-//! The real Traefik as the judge of the routes that its labels make.
+//! Compares the routes that Shoal derives from Traefik's labels with the real Traefik's.
 //!
 //! Traefik reads generated services from a stand-in for Docker's API, and the proxy gets the routes
 //! of the same labels. Both are then sent the same requests. `SEED` and `ROUNDS` choose other
@@ -13,8 +13,8 @@ use crate::wire::{Message, Wire};
 use parking_lot::Mutex;
 use serde_json::json;
 use shoal_model::cluster::Redacted;
-use shoal_model::ingress::ProxyRoute;
-use shoal_model::traefik::{EntryPoint, LabelRouteState, TraefikSettings};
+use shoal_model::route::proxy::ProxyRoute;
+use shoal_model::route::traefik::{EntryPoint, LabelRouteState, TraefikSettings};
 use shoal_model::{Labels, ServiceId, ServiceSpec};
 use shoal_traefik::{Definitions, Input, Translation};
 use std::collections::BTreeMap;
@@ -54,7 +54,7 @@ const CREDENTIALS: [&str; 6] = [
     "Authorization: Basic YW5uOnNlY3JldA==\r\nToken: yes\r\n",
 ];
 
-fn judge(
+fn evaluate(
     [theirs, ours]: &[Message; 2],
     case: &Case,
     translation: &Translation,
@@ -177,7 +177,7 @@ impl Request {
 }
 
 /// The connections to one proxy for one host.
-struct Visitor<'a> {
+struct Client<'a> {
     site: &'a Site,
     host: &'a str,
     /// For HTTP and for HTTPS.
@@ -185,7 +185,7 @@ struct Visitor<'a> {
     wires: BTreeMap<(u8, bool), Wire>,
 }
 
-impl<'a> Visitor<'a> {
+impl<'a> Client<'a> {
     fn new(site: &'a Site, host: &'a str, ports: [u16; 2]) -> Self {
         Self { site, host, ports, wires: BTreeMap::new() }
     }
@@ -277,8 +277,8 @@ impl Traefik {
         let deadline = Instant::now() + Duration::from_secs(120);
         let has_round = |is_tls| {
             let request = Request { client: 1, is_tls, method: "GET", path: "/", headers: "" };
-            let mut visitor = Visitor::new(site, "round.any.test", [self.http, self.https]);
-            visitor.ask(&request).get("round") == Some(&round)
+            let mut user = Client::new(site, "round.any.test", [self.http, self.https]);
+            user.ask(&request).get("round") == Some(&round)
         };
         let listens = || TcpStream::connect(("127.0.0.1", self.http)).is_ok();
         while !(listens() && has_round(false) && has_round(true)) {
@@ -334,12 +334,12 @@ mod ci {
             let translation = translate(&cases, &file);
             serve(&mut site, &translation, auth.port);
             for case in &cases {
-                let mut theirs = Visitor::new(&site, &case.host, [traefik.http, traefik.https]);
-                let mut ours = Visitor::new(&site, &case.host, [site.http, site.https]);
+                let mut theirs = Client::new(&site, &case.host, [traefik.http, traefik.https]);
+                let mut ours = Client::new(&site, &case.host, [site.http, site.https]);
                 for _ in 0..REQUESTS_PER_CASE {
                     let request = Request::generate(&mut generator);
                     let answers = [theirs.ask(&request), ours.ask(&request)];
-                    if let Err(fault) = judge(&answers, case, &translation) {
+                    if let Err(fault) = evaluate(&answers, case, &translation) {
                         panic!(
                             "{fault}\n{request:?}\n{answers:#?}\n{}",
                             describe(case, &translation)
@@ -355,7 +355,7 @@ mod ci {
         println!("Traefik has served {theirs} requests, and the proxy {ours} of them");
         assert!(
             ours * 4 > theirs && theirs > 100,
-            "too little is served for a verdict: {served:?}"
+            "too little is served for a comparison: {served:?}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! While two versions run, a visitor gets a file from the one that has it.
+//! While two versions run, a client gets a file from the one that has it.
 
 use crate::process::{backends, service};
 use crate::site::{Site, Tasks, get, request};

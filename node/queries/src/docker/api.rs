@@ -45,7 +45,9 @@ pub(super) enum DockerError {
         #[source]
         err: io::Error,
     },
-    #[error("Docker runs with `userns-remap`, so its files have other owners: move them by hand")]
+    #[error(
+        "Docker runs with `userns-remap`, so its files have different owners: move them manually"
+    )]
     Remapped,
     #[error("container `{0}` of the project does not run: repeat the command")]
     NotRunning(String),
@@ -54,9 +56,7 @@ pub(super) enum DockerError {
          Swarm, or run `shoal secret create {0} FILE`"
     )]
     NoReader(String),
-    #[error(
-        "it has no note from which to start `{0}` again, so it stops nothing: repeat the command"
-    )]
+    #[error("it has no record of how to restart `{0}`, so nothing was stopped: repeat the command")]
     NotSaved(String),
     #[error(
         "Docker's containers of `{0}` do not end, and were not killed: see `docker logs` there. If \

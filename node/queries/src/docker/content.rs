@@ -3,17 +3,17 @@
 use super::api::{Docker, DockerError, Result, segment, unless};
 use super::objects::Volume;
 use hyper::StatusCode;
-use shoal_model::host_path::is_of_system;
+use shoal_model::storage::host_path::is_of_system;
 use shoal_wire::v1::from_docker::MountContent;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// The entries of one folder among which a host name is looked for.
+/// The entries of one directory among which a host name is looked for.
 const ENTRIES_MAX: usize = 100;
 /// The numbers that statfs(2) gives NFS, SMB, CIFS, SMB2 and Ceph.
 const NETWORK_FILE_SYSTEMS: [i128; 5] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400];
-/// The files that only keep an empty folder in a repository.
+/// The files that only keep an empty directory in a repository.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
 /// The path of a volume of Docker, and what is there. `None` if Docker has no such volume.
@@ -43,32 +43,32 @@ pub(super) async fn of_path(path: &str) -> Result<MountContent> {
     .await
 }
 
-/// Whether the first two levels of a folder have a name such as `rabbit@HOSTNAME`. Under another
+/// Whether the first two levels of a directory have a name such as `rabbit@HOSTNAME`. Under another
 /// host name, such a program starts empty beside its data.
-pub(super) async fn needs_hostname(folder: &str, hostname: &str) -> Result<bool> {
-    let (folder, ending) = (PathBuf::from(folder), format!("@{hostname}"));
+pub(super) async fn needs_hostname(directory: &str, hostname: &str) -> Result<bool> {
+    let (directory, ending) = (PathBuf::from(directory), format!("@{hostname}"));
     let entries = |dir: PathBuf| {
         dir.read_dir().into_iter().flatten().flatten().take(ENTRIES_MAX).map(|entry| entry.path())
     };
     let looking = shoal_spawn::spawn_blocking(move || {
-        let mut all = entries(folder).flat_map(|path| entries(path.clone()).chain([path]));
+        let mut all = entries(directory).flat_map(|path| entries(path.clone()).chain([path]));
         all.any(|path| path.to_string_lossy().ends_with(&ending))
     });
     Ok(looking.await?)
 }
 
-/// Whether `folder` was changed after the last change of `copy`. Both times are of this machine's
-/// clock. `None` if that is not known by the `deadline`.
-pub(super) async fn is_newer(folder: PathBuf, copy: PathBuf, deadline: Instant) -> Option<bool> {
+/// Whether `directory` was changed after the last change of `copy`. Both times are of this
+/// machine's clock. `None` if that is not known by the `deadline`.
+pub(super) async fn is_newer(directory: PathBuf, copy: PathBuf, deadline: Instant) -> Option<bool> {
     let comparing = shoal_spawn::spawn_blocking(move || {
-        Some(last_change(&folder, deadline).ok()? > last_change(&copy, deadline).ok()?)
+        Some(last_change(&directory, deadline).ok()? > last_change(&copy, deadline).ok()?)
     });
     comparing.await.ok()?
 }
 
-fn last_change(folder: &Path, deadline: Instant) -> io::Result<(i64, i64)> {
+fn last_change(directory: &Path, deadline: Instant) -> io::Result<(i64, i64)> {
     let mut last = (0_i64, 0_i64);
-    shoal_tree::Root::open(folder)?.top()?.walk(&mut |_, node| {
+    shoal_tree::Root::open(directory)?.top()?.walk(&mut |_, node| {
         last = last.max((node.stat.st_ctime, node.stat.st_ctime_nsec));
         if Instant::now() < deadline { Ok(true) } else { Err(io::ErrorKind::TimedOut.into()) }
     })?;
@@ -91,7 +91,7 @@ fn look(path: &Path) -> io::Result<MountContent> {
     for entry in path.read_dir()? {
         let name = entry?.file_name();
         if !PLACEHOLDERS.iter().any(|placeholder| name == *placeholder) {
-            return Ok(MountContent::Folder);
+            return Ok(MountContent::Directory);
         }
     }
     Ok(MountContent::Empty)

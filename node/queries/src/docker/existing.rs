@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long all folders together are searched for their last change. After that, the note of the
-/// move alone says whose data is the newest.
+/// How long all directories together are searched for their last change. After that, the note of
+/// the move alone says whose data is the newest.
 const SEARCH_MAX: Duration = Duration::from_secs(5);
 
 pub(super) async fn find(
@@ -31,19 +31,19 @@ pub(super) async fn find(
         let data = UnadoptedData { volume: volume.name.clone(), ..UnadoptedData::default() };
         let local = engine.volume_local(&volume.name).await?.filter(|local| local.is_on_disk);
         if let Some(local) = &local
-            && content::of_path(&local.data.to_string_lossy()).await? == MountContent::Folder
+            && content::of_path(&local.data.to_string_lossy()).await? == MountContent::Directory
         {
             let kind =
-                if local.stamp.is_some() { DataKind::StampedVolume } else { DataKind::Volume };
+                if local.marker.is_some() { DataKind::StampedVolume } else { DataKind::Volume };
             found.push(UnadoptedData { kind, ..data.clone() });
         }
-        let mut folders = folders(docker, &containers, project, volume).await?;
-        let moved = note.as_ref().map(|note| moved_folders(note, volume)).unwrap_or_default();
+        let mut directories = directories(docker, &containers, project, volume).await?;
+        let moved = note.as_ref().map(|note| moved_directories(note, volume)).unwrap_or_default();
         for path in &moved {
-            folders.entry(path.clone()).or_default();
+            directories.entry(path.clone()).or_default();
         }
-        for (path, in_use) in folders {
-            if content::of_path(&path).await? != MountContent::Folder {
+        for (path, in_use) in directories {
+            if content::of_path(&path).await? != MountContent::Directory {
                 continue;
             }
             let by_files = match &local {
@@ -68,7 +68,7 @@ pub(super) async fn find(
 }
 
 /// Where Docker had the volume's data at the last move. Its containers may be gone by now.
-fn moved_folders(note: &Project, volume: &WantedVolume) -> Vec<String> {
+fn moved_directories(note: &Project, volume: &WantedVolume) -> Vec<String> {
     let mounts = note.containers.iter().flat_map(|container| {
         let is_own = container.service == volume.service;
         container.mounts.iter().filter(move |mount| {
@@ -86,15 +86,15 @@ fn has_writer(containers: &[Listed], volume: &str, path: &str) -> bool {
 }
 
 /// The places where Docker would have the volume's data, each with whether the project runs on it.
-async fn folders(
+async fn directories(
     docker: Option<&Docker>,
     containers: &[Listed],
     project: &str,
     volume: &WantedVolume,
 ) -> Result<BTreeMap<String, bool>> {
-    let mut folders = BTreeMap::new();
-    folders.extend(volume.path.clone().map(|path| (path, false)));
-    folders.extend(path_of(docker, &volume.name).await?.map(|path| (path, false)));
+    let mut directories = BTreeMap::new();
+    directories.extend(volume.path.clone().map(|path| (path, false)));
+    directories.extend(path_of(docker, &volume.name).await?.map(|path| (path, false)));
     for container in containers {
         let is_own = service_of(&container.labels, project).as_ref() == Some(&volume.service);
         let target = volume.target.trim_end_matches('/');
@@ -105,10 +105,10 @@ async fn folders(
             None => None,
         };
         if let Some(path) = path {
-            *folders.entry(path).or_default() |= container.is_running();
+            *directories.entry(path).or_default() |= container.is_running();
         }
     }
-    Ok(folders)
+    Ok(directories)
 }
 
 /// A Docker that does not run can't be asked, but its volumes are probably in the usual place.

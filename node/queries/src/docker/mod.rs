@@ -28,7 +28,7 @@ pub use unfinished::unfinished_moves;
 use crate::json;
 use api::{Docker, DockerError};
 use shoal_engine::EngineHandle;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use tokio::sync::Mutex;
 
@@ -51,11 +51,11 @@ async fn answer(
         (DockerRequest::ExistingData(wanted), docker) => {
             json::write(&existing::find(engine, docker.as_ref(), project, &wanted.mounts).await?)
         }
-        (DockerRequest::Survey(request), docker) => {
+        (DockerRequest::Scan(request), docker) => {
             let turn = STEPPING.lock().await;
             let saved = project::Project::saved(&project::file_of(engine, project)).await?;
             drop(turn);
-            json::write(&project::survey(engine, docker.as_ref(), project, saved, request).await?)
+            json::write(&project::scan(engine, docker.as_ref(), project, saved, request).await?)
         }
         (_, None) => return Err(DockerError::Absent),
         (DockerRequest::TakeImage(image), Some(docker)) => {

@@ -2,8 +2,8 @@
 //! Shoal does not support, but another's container must be readable whatever it uses.
 
 use serde::{Deserialize, Serialize};
-use shoal_model::host_path::is_of_system;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::storage::host_path::is_of_system;
 use shoal_wire::docker::value::{Base64, Labels};
 
 const TASK_LABEL: &str = "com.docker.swarm.service.name";

@@ -4,7 +4,7 @@ use super::api::{Docker, Result, unless};
 use super::objects::{ContainerConfig, Image, Inspected};
 use super::secrets::read_file;
 use hyper::StatusCode;
-use shoal_model::project_files::{BYTES_MAX, LEFT_OUT};
+use shoal_model::storage::uploaded_mount::{BYTES_MAX, LEFT_OUT};
 use shoal_tree::fingerprint::{of_bytes, of_file};
 use shoal_tree::{Root, path_of};
 use shoal_wire::v1::from_docker::{DockerContainer, Fingerprints, ProcessPrints, WantedPrints};
@@ -17,20 +17,20 @@ pub(super) const LISTING_BYTES_MAX: usize = 2 << 20;
 /// The bytes that each file counts against `LISTING_BYTES_MAX`, besides its name.
 const ENTRY_BYTES: usize = 20;
 
-/// `room` is what is left of [`LISTING_BYTES_MAX`].
+/// `space` is what is left of [`LISTING_BYTES_MAX`].
 pub(super) async fn take(
     docker: &Docker,
     container: &DockerContainer,
     wanted: WantedPrints,
-    room: &mut usize,
+    space: &mut usize,
 ) -> Result<Fingerprints> {
     let mut prints = Fingerprints::default();
     for (path, skipped) in wanted.trees {
-        let (top, mut left) = (path.clone(), *room);
+        let (top, mut left) = (path.clone(), *space);
         let listing = move || of_tree(&top, &skipped, &mut left).map(|files| (files, left));
         if let Ok((files, left)) = shoal_spawn::spawn_blocking(listing).await? {
             prints.trees.insert(path, files);
-            *room = left;
+            *space = left;
         }
     }
     let found = docker.get::<Inspected>(&format!("/containers/{}/json", container.id)).await;
@@ -63,7 +63,7 @@ fn of_process(config: &ContainerConfig) -> ProcessPrints {
 fn of_tree(
     top: &str,
     skipped: &[String],
-    room: &mut usize,
+    space: &mut usize,
 ) -> io::Result<BTreeMap<String, String>> {
     let mut files = BTreeMap::new();
     let Some(top) = Root::open(Path::new("/"))?.follow(Path::new(top))? else { return Ok(files) };
@@ -77,7 +77,7 @@ fn of_tree(
         }
         let bytes = if node.is_file() { node.stat.st_size.cast_unsigned() } else { 0 };
         bytes_left = bytes_left.checked_sub(bytes).ok_or(io::ErrorKind::FileTooLarge)?;
-        *room = room.checked_sub(path.len() + ENTRY_BYTES).ok_or(io::ErrorKind::FileTooLarge)?;
+        *space = space.checked_sub(path.len() + ENTRY_BYTES).ok_or(io::ErrorKind::FileTooLarge)?;
         files.extend(of_file(node)?.map(|print| (inner.display().to_string(), print)));
         Ok(true)
     })?;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use shoal_atomic_file::{Durability, state, sync_dir};
 use shoal_engine::{EngineHandle, tree_bytes};
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_wire::v1::from_docker::{
     DockerContainer, DockerMount, DockerSurvey, MountContent, SurveyRequest, SwarmService,
 };
@@ -49,14 +49,14 @@ pub(super) struct SavedService {
 }
 
 pub(super) fn file_of(engine: &EngineHandle, project: &str) -> PathBuf {
-    folder(engine).join(format!("{project}.json"))
+    directory(engine).join(format!("{project}.json"))
 }
 
-pub(super) fn folder(engine: &EngineHandle) -> PathBuf {
+pub(super) fn directory(engine: &EngineHandle) -> PathBuf {
     engine.options().data_root.join("from-docker")
 }
 
-pub(super) async fn survey(
+pub(super) async fn scan(
     engine: &EngineHandle,
     docker: Option<&Docker>,
     name: &str,
@@ -75,10 +75,10 @@ pub(super) async fn survey(
     }
     let mut strangers: Vec<Listed> = docker.get("/containers/json").await?;
     strangers.retain(|other| service_of(&other.labels, name).is_none());
-    let (mut prints, mut room) = (BTreeMap::new(), prints::LISTING_BYTES_MAX);
+    let (mut prints, mut space) = (BTreeMap::new(), prints::LISTING_BYTES_MAX);
     for container in &mut project.containers {
         if let Some(wanted) = request.compare.remove(&container.id) {
-            let taken = prints::take(docker, container, wanted, &mut room).await?;
+            let taken = prints::take(docker, container, wanted, &mut space).await?;
             prints.insert(container.id.clone(), taken);
         }
         if engine.image_inspect(&container.image_id).is_err() {
@@ -87,7 +87,7 @@ pub(super) async fn survey(
         }
         for mount in &mut container.mounts {
             look_at(docker, mount, &strangers).await?;
-            mount.needs_hostname = mount.content == MountContent::Folder
+            mount.needs_hostname = mount.content == MountContent::Directory
                 && content::needs_hostname(&mount.source, &container.hostname).await?;
         }
     }
@@ -245,9 +245,9 @@ impl Project {
         let _turn = NOTES.lock().await;
         let (path, text) = (file.to_owned(), json::write(self));
         let writing = shoal_spawn::spawn_blocking(move || {
-            let folder = path.with_file_name("");
-            std::fs::create_dir_all(&folder)?;
-            sync_dir(&folder.join(".."))?;
+            let directory = path.with_file_name("");
+            std::fs::create_dir_all(&directory)?;
+            sync_dir(&directory.join(".."))?;
             state::write_with_spare(&path, text.as_bytes(), Durability::Synced)
         });
         writing.await?.map_err(DockerError::file("write", file))

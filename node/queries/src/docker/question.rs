@@ -3,7 +3,7 @@
 use crate::json;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use shoal_model::query::NodeQuery;
+use shoal_model::rpc::query::NodeQuery;
 use shoal_model::rpc::{Method, RpcError};
 use shoal_wire::v1::from_docker::{
     DockerImage, MoveStep, SecretPlace, SurveyRequest, WantedVolumes,
@@ -20,7 +20,8 @@ const WORK_DEADLINE: Duration = Duration::from_mins(60);
 #[derive(Debug, Serialize, Deserialize)]
 pub enum DockerRequest {
     ExistingData(WantedVolumes),
-    Survey(SurveyRequest),
+    #[serde(rename = "Survey")]
+    Scan(SurveyRequest),
     TakeImage(DockerImage),
     ReadSecret(SecretPlace),
     Step(MoveStep),

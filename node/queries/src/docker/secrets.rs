@@ -23,7 +23,7 @@ const READER: &str = "shoal-secret-reader";
 const READER_FILE: &str = "/secret";
 /// The reader's image is empty, and it runs the machine's own `sleep`. So no registry is needed,
 /// and no program of the project runs.
-const PROGRAM_FOLDERS: [&str; 4] = ["/bin", "/lib", "/lib64", "/usr"];
+const PROGRAM_DIRECTORIES: [&str; 4] = ["/bin", "/lib", "/lib64", "/usr"];
 const EMPTY_TAR: [u8; 1024] = [0; 1024];
 const READER_WAIT_MAX: Duration = Duration::from_secs(60);
 const READER_PERIOD: Duration = Duration::from_millis(250);
@@ -96,7 +96,7 @@ async fn read_in_reader(docker: &Docker, name: String) -> Result<Base64> {
 }
 
 fn reader(secret: SwarmFile, image: Image, info: &DaemonInfo) -> NewService {
-    let folders = PROGRAM_FOLDERS.into_iter().filter(|path| Path::new(path).exists());
+    let directories = PROGRAM_DIRECTORIES.into_iter().filter(|path| Path::new(path).exists());
     let bind = |path| NewMount { kind: "bind", source: path, target: path, read_only: true };
     let file = NewFile { name: READER_FILE, uid: "0", gid: "0", mode: 0o400 };
     let task_template = NewTask {
@@ -105,7 +105,7 @@ fn reader(secret: SwarmFile, image: Image, info: &DaemonInfo) -> NewService {
             image: image.id,
             command: ["sleep", "300"],
             stop_signal: "SIGKILL",
-            mounts: folders.map(bind).collect(),
+            mounts: directories.map(bind).collect(),
             secrets: [NewSecretFile { secret_id: secret.id, secret_name: secret.spec.name, file }],
         },
         placement: NewPlacement { constraints: [format!("node.id=={}", info.swarm.node_id)] },

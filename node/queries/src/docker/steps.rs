@@ -13,7 +13,7 @@ use hyper::{Method, StatusCode};
 use serde_json::Value;
 use shoal_engine::EngineHandle;
 use shoal_image::ProgressSink;
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
 use shoal_wire::v1::from_docker::{DockerContainer, DockerImage, MoveAction, MoveStep, TakenImage};
 use std::io;
 use std::pin::pin;

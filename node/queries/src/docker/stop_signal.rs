@@ -3,7 +3,7 @@
 //! The kernel drops a signal to the first process of a container unless that asks for it. A shell
 //! that runs a script does not, so Docker has always had to kill such a container.
 
-use shoal_model::container::Signal;
+use shoal_model::spec::container::Signal;
 use std::fs;
 
 /// How often a process is checked for ignoring a signal. It can begin or end its wait for the

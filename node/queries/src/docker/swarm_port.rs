@@ -22,7 +22,7 @@ pub async fn is_in_swarm(data_root: &Path) -> bool {
             tracing::warn!(%err, "failed to note Docker's data root");
         }
     }
-    verdict(info, data_root)
+    outcome(info, data_root)
 }
 
 /// As [`is_in_swarm`], but it writes nothing, and works with or without a runtime.
@@ -30,7 +30,7 @@ pub fn is_in_swarm_blocking(data_root: &Path) -> bool {
     let asking = std::thread::spawn(|| {
         tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?.block_on(ask())
     });
-    verdict(asking.join().ok().flatten(), data_root)
+    outcome(asking.join().ok().flatten(), data_root)
 }
 
 async fn ask() -> Option<DaemonInfo> {
@@ -38,7 +38,7 @@ async fn ask() -> Option<DaemonInfo> {
     tokio::time::timeout(ANSWER_WAIT_MAX, asking).await.ok()?
 }
 
-fn verdict(info: Option<DaemonInfo>, data_root: &Path) -> bool {
+fn outcome(info: Option<DaemonInfo>, data_root: &Path) -> bool {
     if let Some(info) = info {
         return !matches!(info.swarm.local_node_state.as_str(), "" | "inactive");
     }

@@ -12,7 +12,8 @@ struct Frozen {
     note: Project,
     requests: Vec<DockerRequest>,
     data: Vec<UnadoptedData>,
-    survey: DockerSurvey,
+    #[serde(rename = "survey")]
+    scan: DockerSurvey,
     image: TakenImage,
     secret: SecretContent,
 }

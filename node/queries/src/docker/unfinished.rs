@@ -2,13 +2,13 @@
 
 use super::api::{Docker, Result};
 use super::objects::Listed;
-use super::project::{Project, file_of, folder};
+use super::project::{Project, directory, file_of};
 use shoal_engine::EngineHandle;
 use std::collections::BTreeSet;
 
 /// The names of their projects. A move about which Docker gives no answer counts too.
 pub async fn unfinished_moves(engine: &EngineHandle) -> BTreeSet<String> {
-    let files = folder(engine).read_dir().into_iter().flatten().flatten();
+    let files = directory(engine).read_dir().into_iter().flatten().flatten();
     let names: Vec<String> = files
         .filter_map(|file| Some(file.file_name().to_str()?.strip_suffix(".json")?.to_owned()))
         .collect();

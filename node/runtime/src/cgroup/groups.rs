@@ -7,11 +7,11 @@ use super::processes::Processes;
 use crate::oom_score;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use shoal_model::rank::Rank;
+use shoal_model::task::priority::Priority;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The weight that the kernel gives a new group on v2, for processors and for disks.
+/// The weight that the kernel gives a new group on v2, for CPU and for I/O.
 const WEIGHT_USUAL: u64 = 100;
 
 /// One group on v2, and one in each hierarchy on v1.
@@ -24,11 +24,11 @@ impl Groups {
         Self(dirs)
     }
 
-    /// Sets the share of the processors that the groups get when others want them too.
+    /// Sets the share of CPU time that the groups get when others want them too.
     ///
     /// # Errors
     /// The kernel refuses. Here and below, a controller that it lacks is no error.
-    pub fn weigh_processors(&self, rank: Rank) -> io::Result<()> {
+    pub fn weigh_cpus(&self, rank: Priority) -> io::Result<()> {
         let Some(weight) = weight(rank) else { return Ok(()) };
         if self.is_v2() {
             self.set("cpu", "cpu.weight", weight)
@@ -41,15 +41,15 @@ impl Groups {
     ///
     /// # Errors
     /// The kernel refuses.
-    pub fn weigh_disks(&self, rank: Rank) -> io::Result<()> {
+    pub fn weigh_disks(&self, rank: Priority) -> io::Result<()> {
         let Some(weight) = weight(rank) else { return Ok(()) };
         let files: &[&str] =
             if self.is_v2() { &["io.weight", "io.bfq.weight"] } else { &["blkio.bfq.weight"] };
         files.iter().try_for_each(|file| self.set("blkio", file, weight))
     }
 
-    /// Limits the number of processes, unless it has a limit. A container that already has many
-    /// keeps room for half as many more.
+    /// Limits the number of processes, unless it has a limit. A container that already has many may
+    /// still grow by half.
     ///
     /// # Errors
     /// The kernel refuses.
@@ -152,10 +152,10 @@ impl Groups {
 
 /// The cgroup weight of a rank. `None` stands for [`WEIGHT_USUAL`]. The weights are close enough
 /// that no rank starves.
-const fn weight(rank: Rank) -> Option<u64> {
+const fn weight(rank: Priority) -> Option<u64> {
     match rank {
-        Rank::Chore => Some(WEIGHT_USUAL / 4),
-        Rank::WithoutData => None,
-        Rank::WithData => Some(WEIGHT_USUAL * 4),
+        Priority::Chore => Some(WEIGHT_USUAL / 4),
+        Priority::WithoutData => None,
+        Priority::WithData => Some(WEIGHT_USUAL * 4),
     }
 }

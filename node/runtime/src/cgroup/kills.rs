@@ -6,7 +6,7 @@ use super::groups::Groups;
 use super::v1::MEMORY_UNLIMITED_MIN;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use serde::{Deserialize, Serialize};
-use shoal_model::rank::Shortage;
+use shoal_model::task::priority::Shortage;
 use std::fs::File;
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::Path;

@@ -6,7 +6,7 @@ use super::groups::Groups;
 use super::meter::needed_bytes;
 use super::processes::Processes;
 use super::v2;
-use shoal_model::rank::Rank;
+use shoal_model::task::priority::Priority;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -109,7 +109,7 @@ impl NodeGroup {
         Groups(vec![dir]).set("memory", self.memory_limit_file(), limit)
     }
 
-    /// Gives a child of the daemon a chore's share of processors and disks. Its niceness counts
+    /// Gives a child of the daemon the CPU and I/O weight of background work. Its niceness counts
     /// only within its own group, and so not against any task.
     ///
     /// # Errors
@@ -131,8 +131,8 @@ impl NodeGroup {
             make_dir(&root.join(&path)).map_err(io::Error::other)?;
         }
         let groups = Groups(roots.iter().map(|root| root.join(&path)).collect());
-        groups.weigh_processors(Rank::Chore)?;
-        groups.weigh_disks(Rank::Chore)?;
+        groups.weigh_cpus(Priority::Chore)?;
+        groups.weigh_disks(Priority::Chore)?;
         Ok(groups)
     }
 

@@ -7,7 +7,7 @@ use super::files::read_text;
 use super::groups::Groups;
 use super::node::{Memory, NodeGroup};
 use crate::oom_score;
-use shoal_model::rank::Rank;
+use shoal_model::task::priority::Priority;
 use std::path::Path;
 use std::time::Duration;
 
@@ -31,9 +31,9 @@ pub fn memory_stall() -> Option<Duration> {
 }
 
 impl Thrashing {
-    /// Judges a `span` of time in which [`memory_stall`] has grown by `stall`.
+    /// Evaluates a `span` of time in which [`memory_stall`] has grown by `stall`.
     pub fn detect(stall: Duration, span: Duration, node: &NodeGroup) -> Option<Self> {
-        Self::judge(stall, span, || node.memory_with_swap())
+        Self::evaluate(stall, span, || node.memory_with_swap())
     }
 
     /// The process of these containers that the kernel would kill first, with its container's key.
@@ -46,14 +46,14 @@ impl Thrashing {
         let (key, pid) = processes.max_by_key(|(_, pid)| oom_score::sum(*pid))?;
         // A spared process has at most the score of a database or of a plain container. If one of
         // those comes first all the same, it is the hog, and this kill would not help.
-        let (sum, spared_max) = (oom_score::sum(pid)?, oom_score::of(Rank::WithData).max(0));
+        let (sum, spared_max) = (oom_score::sum(pid)?, oom_score::of(Priority::WithData).max(0));
         let entries = std::fs::read_dir("/proc").ok()?.flatten();
         let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
         let mut ahead = all.filter(|other| *other != pid && oom_score::sum(*other) > Some(sum));
         ahead.all(|other| oom_score::read(other) > Some(spared_max)).then_some((key, pid))
     }
 
-    fn judge(stall: Duration, span: Duration, memory: impl FnOnce() -> Memory) -> Option<Self> {
+    fn evaluate(stall: Duration, span: Duration, memory: impl FnOnce() -> Memory) -> Option<Self> {
         let memory = (stall > span / STALL_DIVISOR).then(memory)?;
         // Available memory is compared with a margin. It never reaches zero, because the program
         // code that is being read back counts as available.
@@ -72,7 +72,11 @@ mod tests {
         {
             let memory = Memory { total_bytes: 1 << 30, available_bytes: available_mib << 20 };
             let [stall, span] = [stall_ms, 1_000].map(Duration::from_millis);
-            assert_eq!(Thrashing::judge(stall, span, || memory).is_some(), expected, "{memory:?}");
+            assert_eq!(
+                Thrashing::evaluate(stall, span, || memory).is_some(),
+                expected,
+                "{memory:?}"
+            );
         }
     }
 }

@@ -40,8 +40,8 @@ pub(super) fn used(
     used
 }
 
-/// Gives each new cpuset group along `path` the processors and memory nodes of its parent. A new
-/// group has none, and no process can enter it until it does.
+/// Gives each new cpuset group along `path` the CPUs and memory nodes of its parent. A new group
+/// has none, and no process can enter it until it does.
 pub(super) fn inherit_cpuset(
     mounts: &[(&'static str, PathBuf)],
     path: &Path,

@@ -144,7 +144,7 @@ impl IdleShim {
                 Err(source) => ShimError::Spawn { exe: options.exe, source },
             },
             Ok(Ok(Some((Response::Failed(failure), _)))) => {
-                // The shim cleans up and exits by itself.
+                // The shim cleans up and exits on its own.
                 reap(&mut child, &bundle).await?;
                 return Err(ShimError::Setup(failure));
             }

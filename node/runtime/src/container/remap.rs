@@ -76,7 +76,7 @@ fn owner_of_network() -> SysResult<OwnedFd> {
 }
 
 /// Lets mapped users reopen `/dev/stdout`. A pipe has no path: only a process that may trace its
-/// holder reaches it.
+/// owner reaches it.
 pub(super) fn share_pipes(stdio: &ChildStdio) -> Result<(), Failure> {
     let ChildStdio::Pipes(input, output, errors) = stdio else { return Ok(()) };
     for stream in [input, output, errors] {

@@ -82,7 +82,7 @@ pub(super) fn mount_root(shim: &ShimSpec, target: &Path) -> Result<(), Failure> 
             mount_overlay(prefix, lower, upper, work, target).map_err(|errno| {
                 failed(format!("mount the overlay of {} layers", lower.len()), errno)
             })?;
-            // overlayfs falls back to read-only if the disk has no room for its work directory, so
+            // overlayfs falls back to read-only if the disk has no space for its work directory, so
             // a read-only mount is reported as `ENOSPC`.
             if statvfs(target).is_ok_and(|mount| mount.flags().contains(FsFlags::ST_RDONLY)) {
                 return Err(failed(format!("write to `{}`", work.display()), Errno::ENOSPC));

@@ -11,7 +11,7 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, ResolveFlag};
 use nix::sys::stat::fstat;
 use nix::sys::statfs::{PROC_SUPER_MAGIC, fstatfs};
-use shoal_model::container::sysctl_path;
+use shoal_model::spec::container::sysctl_path;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::Path;
 

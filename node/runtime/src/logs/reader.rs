@@ -133,13 +133,13 @@ impl LogStream {
             if let Some(mut entry) = self.ready.pop_front() {
                 let stream = entry.stream as usize;
                 entry.continued = self.unfinished[stream].take() == Some(entry.time);
-                match self.judge(&entry) {
-                    Judgement::Show => {
+                match self.evaluate(&entry) {
+                    Evaluation::Show => {
                         self.unfinished[stream] = entry.is_cut().then_some(entry.time);
                         return Some(Ok(entry));
                     }
-                    Judgement::Skip => continue,
-                    Judgement::Stop => {
+                    Evaluation::Skip => continue,
+                    Evaluation::Stop => {
                         self.ready.clear();
                         self.state = State::Over;
                         return None;
@@ -241,23 +241,23 @@ impl LogStream {
         }
     }
 
-    fn judge(&self, entry: &LogEntry) -> Judgement {
+    fn evaluate(&self, entry: &LogEntry) -> Evaluation {
         if self.options.until.is_some_and(|until| entry.time > until) {
-            return if self.unfinished == [None; 2] { Judgement::Stop } else { Judgement::Skip };
+            return if self.unfinished == [None; 2] { Evaluation::Stop } else { Evaluation::Skip };
         }
         let wanted = match entry.stream {
             StreamKind::Stdout => self.options.stdout,
             StreamKind::Stderr => self.options.stderr,
         };
         if wanted && self.options.since.is_none_or(|since| entry.time >= since) {
-            Judgement::Show
+            Evaluation::Show
         } else {
-            Judgement::Skip
+            Evaluation::Skip
         }
     }
 }
 
-enum Judgement {
+enum Evaluation {
     Show,
     Skip,
     Stop,

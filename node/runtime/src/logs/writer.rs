@@ -90,8 +90,8 @@ impl LogWriter {
         };
         let mut rest = data;
         while !rest.is_empty() {
-            let room = PARTIAL_LINE_BYTES - pending.bytes.len();
-            let window = &rest[..rest.len().min(room)];
+            let space = PARTIAL_LINE_BYTES - pending.bytes.len();
+            let window = &rest[..rest.len().min(space)];
             let (piece, ended) = match window.iter().position(|byte| *byte == b'\n') {
                 Some(at) => (&window[..=at], true),
                 None => (window, false),

@@ -24,7 +24,7 @@ use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use nix::unistd::{self, Gid, Pid, Uid};
 use root::RootError;
-use shoal_model::rank::Rank;
+use shoal_model::task::priority::Priority;
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -89,7 +89,7 @@ impl Sandbox {
     /// Makes the child the first to be killed when memory runs out. It would otherwise inherit the
     /// daemon's OOM score, and be the last. This is only for [`Self::confine`].
     pub fn chore(self) -> Self {
-        Self { oom_score: Some(crate::oom_score::of(Rank::Chore).to_string()), ..self }
+        Self { oom_score: Some(crate::oom_score::of(Priority::Chore).to_string()), ..self }
     }
 
     /// Sets both the soft and the hard limit of a resource.

@@ -187,7 +187,8 @@ fn comparison(arg: &LinuxSeccompArg) -> Result<Comparison, SeccompError> {
     })
 }
 
-/// First number of each range with its verdict, in order, beginning at `first`; neighbours differ.
+/// First number of each range with its seccomp action, in order, beginning at `first`; neighbours
+/// differ.
 fn intervals(first: u32, rules: &[(u32, &Rule)], default: u32) -> Vec<(u32, RangeAction)> {
     let gap = RangeAction::Always(default);
     let mut bounds = vec![(first, gap.clone())];
@@ -236,7 +237,8 @@ fn section(code: &mut Vec<sock_filter>, arch: u32, bounds: &[(u32, RangeAction)]
     code.extend(body);
 }
 
-/// Code that returns the verdict of the number in the accumulator; it never falls off its end.
+/// Code that returns the seccomp action for the number in the accumulator; it never falls off its
+/// end.
 fn search(bounds: &[(u32, RangeAction)]) -> Vec<sock_filter> {
     if let [(_, verdict)] = bounds {
         return verdict_code(verdict);

@@ -60,7 +60,7 @@ fn default_program(arches: &[Arch], further: &[&str]) -> Program {
 }
 
 #[test]
-fn default_profile_judges_as_docker() {
+fn default_profile_evaluates_as_docker() {
     let check = |name, arg0, expected| {
         assert_eq!(verdict(&capabilities::DEFAULT, name, arg0), expected, "{name}({arg0:#x})");
     };
@@ -98,32 +98,32 @@ fn capabilities_open_system_calls() {
 fn foreign_numbers_and_architectures() {
     let program =
         default_program(&[Arch::ScmpArchX86_64, Arch::ScmpArchX86, Arch::ScmpArchX32], &[]);
-    let judge = |arch, number| run(&program, arch, number, [0; 6]);
-    assert_eq!(judge(AUDIT_ARCH_X86_64, 5000), ENOSYS);
-    assert_eq!(judge(AUDIT_ARCH_X86_64, X32_BIT), ALLOW);
-    assert_eq!(judge(AUDIT_ARCH_X86_64, X32_BIT | 520), ALLOW);
-    assert_eq!(judge(AUDIT_ARCH_I386, 3), ALLOW);
-    assert_eq!(judge(AUDIT_ARCH_I386, 21), EPERM);
-    assert_eq!(judge(AUDIT_ARCH_AARCH64, 0), libc::SECCOMP_RET_KILL_PROCESS);
+    let evaluate = |arch, number| run(&program, arch, number, [0; 6]);
+    assert_eq!(evaluate(AUDIT_ARCH_X86_64, 5000), ENOSYS);
+    assert_eq!(evaluate(AUDIT_ARCH_X86_64, X32_BIT), ALLOW);
+    assert_eq!(evaluate(AUDIT_ARCH_X86_64, X32_BIT | 520), ALLOW);
+    assert_eq!(evaluate(AUDIT_ARCH_I386, 3), ALLOW);
+    assert_eq!(evaluate(AUDIT_ARCH_I386, 21), EPERM);
+    assert_eq!(evaluate(AUDIT_ARCH_AARCH64, 0), libc::SECCOMP_RET_KILL_PROCESS);
 }
 
 #[test]
 fn arm_runs_programs_of_32_bits_under_the_same_rules() {
     let program = default_program(&[Arch::ScmpArchAarch64, Arch::ScmpArchArm], ARM_ONLY);
-    let judge = |arch, number, arg0| run(&program, arch, number, [arg0, 0, 0, 0, 0, 0]);
+    let evaluate = |arch, number, arg0| run(&program, arch, number, [arg0, 0, 0, 0, 0, 0]);
     for (arch, read, mount, socket) in
         [(AUDIT_ARCH_AARCH64, 63, 40, 198), (AUDIT_ARCH_ARM, 3, 21, 281)]
     {
-        assert_eq!(judge(arch, read, 0), ALLOW);
-        assert_eq!(judge(arch, mount, 0), EPERM);
-        assert_eq!(judge(arch, socket, 2), ALLOW);
-        assert_eq!(judge(arch, socket, 40), EPERM);
-        assert_eq!(judge(arch, 5000, 0), ENOSYS);
+        assert_eq!(evaluate(arch, read, 0), ALLOW);
+        assert_eq!(evaluate(arch, mount, 0), EPERM);
+        assert_eq!(evaluate(arch, socket, 2), ALLOW);
+        assert_eq!(evaluate(arch, socket, 40), EPERM);
+        assert_eq!(evaluate(arch, 5000, 0), ENOSYS);
     }
     let (usr26, set_tls) = (0xf_0003, 0xf_0005);
-    assert_eq!(judge(AUDIT_ARCH_ARM, usr26, 0), EPERM);
-    assert_eq!(judge(AUDIT_ARCH_ARM, set_tls, 0), ALLOW);
-    assert_eq!(judge(AUDIT_ARCH_X86_64, 0, 0), libc::SECCOMP_RET_KILL_PROCESS);
+    assert_eq!(evaluate(AUDIT_ARCH_ARM, usr26, 0), EPERM);
+    assert_eq!(evaluate(AUDIT_ARCH_ARM, set_tls, 0), ALLOW);
+    assert_eq!(evaluate(AUDIT_ARCH_X86_64, 0, 0), libc::SECCOMP_RET_KILL_PROCESS);
 
     let without = default_program(&[Arch::ScmpArchAarch64], ARM_ONLY);
     assert_eq!(run(&without, AUDIT_ARCH_ARM, 3, [0; 6]), libc::SECCOMP_RET_KILL_PROCESS);
@@ -195,7 +195,7 @@ proptest! {
         let program = compile_for(Arch::ScmpArchX86_64, &profile).unwrap();
         let expected = ops.iter().all(|(index, op, value, two)| holds(*op, args[*index], *value, *two));
         let number = numbers::x86_64("read").unwrap();
-        let judged = run(&program, AUDIT_ARCH_X86_64, number, args);
-        prop_assert_eq!(judged, if expected { ALLOW } else { EPERM });
+        let evaluated = run(&program, AUDIT_ARCH_X86_64, number, args);
+        prop_assert_eq!(evaluated, if expected { ALLOW } else { EPERM });
     }
 }

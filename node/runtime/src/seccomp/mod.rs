@@ -78,7 +78,7 @@ const BY_CAPABILITY: &[(Capability, &[&str])] = &[
     (Capability::Perfmon, &["perf_event_open"]),
 ];
 
-/// System calls that are always allowed, and that only one family of processors has.
+/// System calls that are always allowed, and that only one CPU architecture has.
 const X86_ONLY: &[&str] = &["arch_prctl", "modify_ldt"];
 const ARM_ONLY: &[&str] = &[
     "arm_fadvise64_64",

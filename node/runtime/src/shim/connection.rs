@@ -231,11 +231,11 @@ impl Connection {
     pub(super) fn hand_over(&self) {
         // The size is doubled, because the kernel counts each piece of output with an overhead,
         // which is less than the piece.
-        let room = 2 * (self.output.len() + OUTPUT_BYTES_MAX);
+        let space = 2 * (self.output.len() + OUTPUT_BYTES_MAX);
         // Only a privileged process may exceed the machine's limit. If the buffer stays smaller,
         // the shim waits for the client.
-        setsockopt(&self.stream, SndBufForce, &room)
-            .or_else(|_| setsockopt(&self.stream, SndBuf, &room))
+        setsockopt(&self.stream, SndBufForce, &space)
+            .or_else(|_| setsockopt(&self.stream, SndBuf, &space))
             .ok();
     }
 }

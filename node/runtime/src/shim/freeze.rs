@@ -1,5 +1,5 @@
-//! A freeze that the shim ends by itself: at its limit, when its client goes away, and before any
-//! signal.
+//! A freeze that the shim ends automatically: at its limit, when its client goes away, and before
+//! any signal.
 //!
 //! Nothing here waits for the kernel, so a process that is slow to stop delays neither the limit
 //! nor a fence.

@@ -5,7 +5,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::time::{ClockId, clock_gettime};
-use shoal_model::fence;
+use shoal_model::primitives::fencing;
 use std::os::fd::{AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
 use std::time::Duration;
 
@@ -98,7 +98,7 @@ impl Deadline {
             return self.arm(boottime_ns);
         };
         let left = kill_at.saturating_sub(clock_gettime(ClockId::CLOCK_BOOTTIME)?.into());
-        self.arm(u64::try_from((kill_at - fence::grace(left)).as_nanos()).ok())
+        self.arm(u64::try_from((kill_at - fencing::grace(left)).as_nanos()).ok())
     }
 
     /// Has the kill come after `grace` at the latest. Returns the stop signal, which is due now.

@@ -14,7 +14,7 @@ use crate::{Bundle, BundleError, Failure, ShimSpec, Stage, seccomp};
 use nix::errno::Errno;
 use nix::sys::stat::{Mode, umask};
 use oci_spec::runtime::{Linux, LinuxIdMapping, LinuxNamespaceType, Process, Spec};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io;

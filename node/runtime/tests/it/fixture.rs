@@ -74,7 +74,7 @@ fn start_ticks(pid: i64) -> Option<u64> {
 pub(crate) struct HostMount(PathBuf);
 
 impl HostMount {
-    /// A tmpfs with room for `kib` at `path`, whose mounts and unmounts others share.
+    /// A tmpfs of `kib` KiB at `path`, whose mounts and unmounts others share.
     pub(crate) fn tmpfs(path: PathBuf, kib: u32) -> Self {
         std::fs::create_dir_all(&path).unwrap();
         let size = format!("size={kib}k");

@@ -60,7 +60,7 @@ async fn namespaces_are_joined_by_path_and_the_shim_stays_outside() {
     let holder = Running(holder.unwrap());
     let of_holder = holder.0.id();
     let own = std::process::id();
-    until("the holder's namespaces", || namespace(of_holder, "ipc") != namespace(own, "ipc")).await;
+    until("the owner's namespaces", || namespace(of_holder, "ipc") != namespace(own, "ipc")).await;
     let joined = ["net", "uts", "ipc"];
     let mut fixture = Fixture::sh("sleep 1000");
     fixture.edit(|spec| {

@@ -130,7 +130,7 @@ async fn a_full_disk_costs_log_lines_and_nothing_else() {
     assert!(handle.is_running().await.unwrap());
     let full = std::fs::metadata(&log).unwrap().len();
     assert!((32 << 10..=64 << 10).contains(&full), "{full}");
-    // Once the disk has room again, the log gets whole records.
+    // Once the disk has space again, the log gets whole records.
     std::fs::remove_file(&filler).unwrap();
     streams.input.write(b"\n").await.unwrap();
     assert_eq!(within(handle.wait()).await.unwrap().code, 6);

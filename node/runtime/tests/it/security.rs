@@ -221,7 +221,7 @@ async fn control_groups_that_a_container_makes_go_with_it() {
 }
 
 #[tokio::test]
-async fn processor_time_is_limited_counted_and_changed() {
+async fn cpu_time_is_limited_counted_and_changed() {
     let mut fixture = Fixture::sh("while :; do :; done");
     fixture.edit(|spec| {
         spec["linux"]["resources"]["cpu"] = serde_json::json!({"quota": 10000, "period": 100_000});

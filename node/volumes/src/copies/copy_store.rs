@@ -40,8 +40,8 @@ pub(super) struct Record {
     /// The serial of the transfer that brought the copy.
     #[serde(default, with = "Added::<10, 296>")]
     pub(super) serial: Option<Serial>,
-    /// The volume's name. The copy is named after it if it is set aside while no order names the
-    /// volume.
+    /// The volume's name. It is used to name the retained volume if the copy is retained when no
+    /// order mentions the volume.
     #[serde(default, with = "Added::<10, 481>")]
     pub(super) volume_name: Option<String>,
 }
@@ -84,8 +84,8 @@ impl CopyStore {
     pub(super) fn record(&self) -> Result<Option<Record>> {
         let path = self.dir.join(RECORD);
         let read = match state::parse(&path, codec::decode::<Record>) {
-            // A copy whose age and epoch are unknown does not count, and the holder sends a new
-            // one.
+            // A copy whose age and epoch are unknown does not count, and the primary node sends a
+            // new one.
             Err(err) if err.kind() == io::ErrorKind::NotFound || state::is_damage(&err) => {
                 return Ok(None);
             }
@@ -104,14 +104,15 @@ impl CopyStore {
         Ok(newest.is_some_and(|snapshot| present.contains(&snapshot)).then_some((store, record)))
     }
 
-    /// Makes room for a difference to `parent`. Returns the directory of the store too.
+    /// Frees space for an incremental snapshot based on `parent`. Returns the directory of the
+    /// store too.
     pub(super) fn prepare_difference(&self, parent: &str) -> Result<(Store, String)> {
         let has_parent = |(_, record): &(Store, Record)| {
             record.snapshots.iter().any(|snapshot| snapshot == parent)
         };
         let Some((store, record)) = self.open()?.filter(has_parent) else {
             return Err(VolumeError::Unavailable(
-                "the holder names an unknown snapshot".to_owned(),
+                "the primary node sent an unknown parent snapshot".to_owned(),
             ));
         };
         self.tidy()?;
@@ -119,7 +120,7 @@ impl CopyStore {
         Ok((store, record.home))
     }
 
-    /// Makes a new store, because an image has no room for two unrelated copies.
+    /// Makes a new store, because an image is too small for two unrelated copies.
     pub(super) fn prepare_all(&self, size_bytes: Option<u64>) -> Result<(Store, String)> {
         self.remove_all_but(self.record()?.as_ref())?;
         let home = super::wire::name(rand::random());

@@ -1,10 +1,10 @@
-//! Removes the copies that a leader's orders no longer want, and sets aside those that they have
-//! never asked for. The cluster's state may have gone back to before such a copy was made, which is
-//! then perhaps all that is left of the volume.
+//! Removes standby copies that the leader no longer wants. A copy that the leader never asked for
+//! is kept as a retained volume instead: the cluster's state may have been restored from before the
+//! copy was created, and the copy may be all that is left of the volume.
 
 use super::copy_store::{self, CopyStore};
 use crate::error::{Result, VolumeError};
-use shoal_engine::{EngineHandle, Stamp, VolumeStage};
+use shoal_engine::{EngineHandle, GenerationMarker, VolumeStage};
 use shoal_model::volume::Layout;
 use shoal_model::volume::found::UNKNOWN_COPY_EPOCH;
 use shoal_model::{Labels, OperationId, VolumeId};
@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 /// How long the remains of an unknown copy stay, if they are not whole or their record is damaged.
 const REMAINS_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// Removes or sets aside unwanted standby copies. To choose between the two, it remembers which
-/// copies the leader's orders have asked for.
+/// Removes or retains unwanted standby copies. To choose between the two, it remembers which copies
+/// the leader's orders have asked for.
 pub(crate) struct Forgetter {
     began: Instant,
     /// The copies that the orders have asked for, and that are still on the disk.
@@ -29,8 +29,8 @@ impl Forgetter {
         Self { began: Instant::now(), known: BTreeSet::new(), has_warned: false }
     }
 
-    /// Takes in the volumes whose copy this node is to keep, by complete orders. Naming a volume in
-    /// another role proves nothing: a restored state may take this node for the holder.
+    /// Records the volumes for which a complete set of orders makes this node a standby. Orders for
+    /// other roles don't count, because a restored state may wrongly list this node as the primary.
     pub(crate) async fn follow(
         &mut self,
         engine: &EngineHandle,
@@ -62,7 +62,7 @@ impl Forgetter {
             blocking(move || CopyStore::lock(&data_root, volume_id)?.remove()).await?;
         } else if !self.has_warned {
             let path = copy_store::path(&engine.options().data_root, volume_id);
-            tracing::warn!(path = %path.display(), "the cluster does not know this standby copy, which is not whole; it stays for a week");
+            tracing::warn!(path = %path.display(), "this standby copy is incomplete and unknown to the cluster; keeping it for a week");
         }
         Ok(())
     }
@@ -79,7 +79,7 @@ async fn preserve(engine: &EngineHandle, volume_id: VolumeId) -> Result<bool> {
     let Some((store, record)) = found else { return Ok(false) };
     let is_later = |(id, epoch): (VolumeId, u64)| id == volume_id && Some(epoch) > record.epoch;
     let local = engine.volume_found().await?;
-    if store.is_shared() && local.iter().filter_map(|found| found.stamp).any(is_later) {
+    if store.is_shared() && local.iter().filter_map(|found| found.marker).any(is_later) {
         // A failover has already turned this copy into a local volume, so its data is safe.
         return Ok(true);
     }
@@ -87,7 +87,7 @@ async fn preserve(engine: &EngineHandle, volume_id: VolumeId) -> Result<bool> {
     let stage = VolumeStage {
         operation,
         name: record.volume_name.unwrap_or_else(|| volume_id.to_string()),
-        stamp: Stamp { volume_id, epoch: UNKNOWN_COPY_EPOCH },
+        marker: GenerationMarker { volume_id, epoch: UNKNOWN_COPY_EPOCH },
         layout: Layout::Btrfs,
         size_bytes: None,
         labels: Labels::new(),
@@ -97,6 +97,6 @@ async fn preserve(engine: &EngineHandle, volume_id: VolumeId) -> Result<bool> {
     engine.volume_stage(stage).await?;
     engine.volume_seal(operation).await?;
     let aside = engine.volume_set_staged_aside(operation).await?;
-    tracing::warn!(%volume_id, aside, "set aside a standby copy that the cluster does not know");
+    tracing::warn!(%volume_id, aside, "kept an unknown standby copy as a retained volume");
     Ok(true)
 }

@@ -1,4 +1,4 @@
-//! Keeps one job that makes copies for each group of the volumes that this node holds.
+//! Runs one replication job for each consistency group whose primary is this node.
 
 use super::holder;
 use crate::context::Context;

@@ -1,8 +1,8 @@
-//! A holder's part for one group of volumes: takes their snapshots at one instant, and keeps a lane
-//! to each standby.
+//! The primary node's side of replication for one consistency group: snapshots all its volumes at
+//! the same instant, and runs one sender (a `lane`) for each standby.
 //!
-//! The snapshots of one instant have the same id in all volumes, and no others have. That is all
-//! that the standbys and the leader need to know about groups.
+//! Snapshots have the same id in all volumes if and only if they were captured together. That is
+//! all that the standbys and the leader need to know about groups.
 
 use super::lane::{Lane, Round};
 use super::member::Member;
@@ -11,7 +11,7 @@ use crate::error::Result;
 use futures_util::FutureExt as _;
 use futures_util::future::{join_all, select_all};
 use shoal_engine::FreezeError;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::{NodeId, VolumeId};
 use shoal_spawn::AbortOnDropHandle;
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
 /// The longest time for which containers are frozen. A disk that needs longer gets snapshots that
-/// are not of one instant.
+/// are not crash-consistent across volumes.
 const FREEZE_MAX: Duration = Duration::from_secs(3);
 
 /// After a freeze the containers run for this many times as long, whatever `--copy-every` says.
@@ -63,7 +63,7 @@ struct Holder {
     round: watch::Sender<Round>,
     /// The places in `members` of the volumes that the last round was tried for.
     taken_for: Vec<usize>,
-    /// For each standby, the volumes that its lane sends and the lane's task.
+    /// For each standby, the volumes that are sent to it, and the sender's task.
     lanes: BTreeMap<NodeId, (Vec<VolumeId>, AbortOnDropHandle<()>)>,
     /// No container is frozen before this time.
     rests_until: Instant,
@@ -82,8 +82,8 @@ impl Holder {
                 periods.push(every);
             }
         }
-        // This comes before the next freeze, which could delay ending the lanes of a volume that
-        // has given up its snapshots.
+        // This comes before the next freeze, which could delay stopping the senders of a volume
+        // that has dropped its snapshots.
         self.arrange_lanes();
         let Some(every) = periods.into_iter().min() else {
             self.taken_for.clear();
@@ -131,7 +131,7 @@ impl Holder {
         }
         let mut volumes = BTreeMap::new();
         for member in &self.members {
-            volumes.extend(member.snapshots().map(|all| (member.ctx.stamp.volume_id, all)));
+            volumes.extend(member.snapshots().map(|all| (member.ctx.marker.volume_id, all)));
             member.ctx.report_held(|held| held.freeze_problem.clone_from(&self.freeze_problem));
         }
         self.round.send_replace(Round { as_of, volumes });
@@ -159,7 +159,7 @@ impl Holder {
         join_all(members.iter().map(|member| member.snapshot(rand::random()))).await
     }
 
-    /// Gives each standby a lane for those of its volumes that have a snapshot.
+    /// Starts a sender for each standby, for those of its volumes that have a snapshot.
     fn arrange_lanes(&mut self) {
         let mut wanted: BTreeMap<NodeId, Vec<&Member>> = BTreeMap::new();
         for member in self.members.iter().filter(|member| member.newest.is_some()) {
@@ -168,7 +168,7 @@ impl Holder {
             }
         }
         let ids = |members: &[&Member]| {
-            Vec::from_iter(members.iter().map(|member| member.ctx.stamp.volume_id))
+            Vec::from_iter(members.iter().map(|member| member.ctx.marker.volume_id))
         };
         self.lanes
             .retain(|standby, (sent, _)| wanted.get(standby).is_some_and(|all| ids(all) == *sent));

@@ -1,9 +1,9 @@
 //! Sends the snapshots of a group of volumes to one standby, at that standby's own pace.
 //!
-//! A standby keeps two snapshots of a volume: the newest, and the parent that it was sent as a
-//! difference to. The parent is the newest instant that the standby has of the whole group, and the
-//! volumes are sent one after the other. So wherever a round breaks off, the standby still has all
-//! volumes as of one instant.
+//! A standby keeps two snapshots of a volume: the newest, and the parent on which its incremental
+//! stream was based. The parent is the newest instant that the standby has of the whole group, and
+//! the volumes are sent one after the other. So wherever a round breaks off, the standby still has
+//! a crash-consistent set of all volumes.
 
 use super::serials;
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use shoal_backoff::Backoff;
 use shoal_engine::btrfs::Store;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::rpc::Method;
 use shoal_model::volume::status::Serial;
 use shoal_model::{NodeId, VolumeId};
@@ -42,7 +42,7 @@ const BURST: Duration = Duration::from_millis(100);
 /// The name of a snapshot, which stays on the disk while this is held.
 pub(super) type Pin = Arc<String>;
 
-/// The snapshots of one volume on its holder.
+/// The snapshots of one volume on its primary node.
 #[derive(Clone)]
 pub(super) struct Snapshots {
     pub(super) newest: u128,
@@ -68,7 +68,7 @@ pub(super) struct Lane {
 pub(super) struct Track {
     pub(super) ctx: Context,
     pub(super) store: Store,
-    /// The time up to which all lanes together have used the volume's bandwidth.
+    /// The time up to which all senders together have used the volume's bandwidth.
     pub(super) used_until: Arc<Mutex<Instant>>,
     /// The snapshots that the standby may have. After its first offer there are at most two.
     pub(super) pins: Vec<Pin>,
@@ -117,7 +117,8 @@ impl Lane {
                 // When space runs low, the snapshots that are kept for incremental transfers are
                 // released. The task needs the space more than an absent standby needs a short
                 // transfer.
-                if track.store.room().is_ok_and(|room| room.free_bytes < 2 * room.reserve_bytes) {
+                if track.store.space().is_ok_and(|space| space.free_bytes < 2 * space.reserve_bytes)
+                {
                     track.pins.truncate(usize::from(sent.is_ok()));
                 }
             }
@@ -134,10 +135,10 @@ impl Lane {
     /// Sends the newest round. A volume that fails does not keep the others from their copies.
     async fn send_round(&mut self, opened: Vec<Result<Opened>>) -> Vec<Result<()>> {
         let round = self.rounds.borrow_and_update().clone();
-        let known = |track: &Track| round.volumes.get(&track.ctx.stamp.volume_id).cloned();
+        let known = |track: &Track| round.volumes.get(&track.ctx.marker.volume_id).cloned();
         let snapshots: Vec<Option<Snapshots>> = self.tracks.iter().map(known).collect();
-        // This round's snapshots are pinned, because the holder may take the next round while the
-        // plans are sent.
+        // This round's snapshots are pinned, because the primary node may take the next round while
+        // the plans are sent.
         let weak = snapshots.iter().flatten().flat_map(|snapshots| &snapshots.all);
         let pinned: Vec<Pin> = weak.filter_map(Weak::upgrade).collect();
         let offers: Vec<&Vec<String>> =
@@ -179,9 +180,10 @@ impl Track {
         let mut stream = self.ctx.open(standby, Method::VolumeSnapshot).await?;
         let Offer { snapshots: offered, serial: received } = patiently(next(&mut stream)).await?;
         let noted = serials::read(&self.ctx, self.store.home()).await?.remove(&standby);
-        let Some(serial) = next_serial(self.ctx.stamp.epoch, noted, received) else {
+        let Some(serial) = next_serial(self.ctx.marker.epoch, noted, received) else {
             self.ctx.report(|report| report.newer_copy = Some(standby));
-            let text = "it is newer than the volume, whose disk has gone back; see `shoal status`";
+            let text = "it is newer than the volume, whose disk was reverted to an earlier state; \
+                 see `shoal status`";
             return Err(VolumeError::Failed(text.to_owned()));
         };
         Ok(Opened { stream, offered, standby, serial })
@@ -195,7 +197,8 @@ impl Track {
         common: Option<String>,
         as_of: Instant,
     ) -> Result<Planned> {
-        let given_up = || VolumeError::Unavailable("the holder has no snapshot now".to_owned());
+        let given_up =
+            || VolumeError::Unavailable("the primary node currently has no snapshot".to_owned());
         let Snapshots { newest: snapshot, all } = snapshots.ok_or_else(given_up)?;
         let find = |name: &String| all.iter().filter_map(Weak::upgrade).find(|pin| **pin == *name);
         let name = wire::name(snapshot);
@@ -264,6 +267,6 @@ impl Track {
 }
 
 async fn patiently<T, E: Into<VolumeError>>(step: impl Future<Output = Result<T, E>>) -> Result<T> {
-    let silent = |_| VolumeError::Unavailable("the standby is stuck; look at its disk".to_owned());
+    let silent = |_| VolumeError::Unavailable("the standby is stuck; check its disk".to_owned());
     tokio::time::timeout(SILENCE_MAX, step).await.map_err(silent)?.map_err(Into::into)
 }

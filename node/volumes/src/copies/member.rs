@@ -1,4 +1,4 @@
-//! One volume's snapshots on its holder. They are given up when the task needs their room.
+//! One volume's snapshots on its primary node. They are deleted when the task needs the disk space.
 
 use super::lane::{Pin, Snapshots, Track};
 use super::wire;
@@ -7,14 +7,14 @@ use crate::error::{Result, VolumeError};
 use parking_lot::Mutex;
 use shoal_engine::btrfs::Store;
 use shoal_model::NodeId;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::volume::policy::COPIES_MAX;
 use shoal_spawn::blocking;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The snapshots that are taken over from an earlier daemon or epoch: two for each lane, and the
+/// The snapshots that are taken over from an earlier daemon or epoch: two for each sender, and the
 /// newest.
 const INHERITED_MAX: usize = 2 * COPIES_MAX as usize + 1;
 
@@ -41,7 +41,7 @@ impl Member {
         self.ctx.order.borrow().volume.status.copies.iter().map(|copy| copy.node_id).collect()
     }
 
-    /// Looks after the volume's room. Returns the time between its copies, or `None` if it is to
+    /// Checks the volume's free space. Returns the time between its copies, or `None` if it is to
     /// have none now.
     pub(super) async fn tend(&mut self) -> Option<Duration> {
         let standbys = self.standbys();
@@ -60,8 +60,8 @@ impl Member {
         let Some(policy) = volume.policy.copies.filter(|_| !volume.status.copies.is_empty()) else {
             return self.give_up_snapshots().await.map(|()| None);
         };
-        let room = self.on_store(|store| Ok(store.room()?)).await?;
-        if room.free_bytes < room.reserve_bytes {
+        let space = self.on_store(|store| Ok(store.space()?)).await?;
+        if space.free_bytes < space.reserve_bytes {
             self.give_up_snapshots().await?;
             self.on_store(|store| Ok(store.reclaim()?)).await?;
             let text = "the volume is too full for snapshots; free space, or raise `--size`";
@@ -112,7 +112,7 @@ impl Member {
         }
     }
 
-    /// The snapshots of this volume that the lanes are to send.
+    /// The snapshots of this volume that are to be sent to the standbys.
     pub(super) fn snapshots(&self) -> Option<Snapshots> {
         Some(Snapshots {
             newest: self.newest?,
@@ -120,7 +120,7 @@ impl Member {
         })
     }
 
-    /// Makes this volume's `Track` for a new lane.
+    /// Makes this volume's `Track` for a new sender.
     pub(super) fn track(&self) -> Option<Track> {
         Some(Track {
             ctx: self.ctx.clone(),
@@ -131,8 +131,8 @@ impl Member {
         })
     }
 
-    /// Removes the snapshots that no lane holds, but the newest. One that is still busy goes at a
-    /// later step.
+    /// Removes the snapshots that no sender has pinned, except the newest. One that is still busy
+    /// is removed in a later step.
     pub(super) async fn prune(&mut self) {
         if self.newest.is_none() {
             return;
@@ -141,12 +141,12 @@ impl Member {
         self.pins.extend(older.iter().filter_map(Weak::upgrade));
         let names: Vec<_> = self.pins.iter().map(|pin| String::clone(pin)).collect();
         if let Err(err) = self.on_store(move |store| Ok(store.keep_only(&names)?)).await {
-            tracing::debug!(err = chain(&err), "an old snapshot is left");
+            tracing::debug!(err = chain(&err), "failed to remove an old snapshot");
         }
     }
 
     /// Removes all snapshots of the volume. One that is being sent can't be removed yet, but its
-    /// lane ends with this step of the holder, so the next step removes it.
+    /// sender is stopped in this step, so the next step removes it.
     async fn give_up_snapshots(&mut self) -> Result<()> {
         self.pins.clear();
         self.newest = None;

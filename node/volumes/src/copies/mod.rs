@@ -1,4 +1,4 @@
-//! Standby copies: snapshots of btrfs that a holder sends to other nodes. See
+//! Standby copies: btrfs snapshots that a volume's primary node sends to other nodes. See
 //! docs/explanations/volumes.md.
 
 mod copy_store;

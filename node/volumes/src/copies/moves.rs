@@ -16,7 +16,7 @@ use shoal_atomic_file::{Durability, state};
 use shoal_engine::StagedVolume;
 use shoal_engine::btrfs::{self, Store};
 use shoal_model::OperationId;
-use shoal_model::error::{ReportedError, printable};
+use shoal_model::primitives::error::{ReportedError, printable};
 use shoal_model::volume::{BtrfsSupport, Layout};
 use shoal_spawn::blocking;
 use shoal_transport::RpcStream;
@@ -30,11 +30,11 @@ use std::time::Duration;
 /// call a snapshot received whose data has never reached the disk.
 const RECEIVED: &str = "received";
 
-/// How often the holder's free space is looked at during a pass.
-const ROOM_PERIOD: Duration = Duration::from_millis(500);
+/// How often the primary node's free space is checked during a pass.
+const SPACE_PERIOD: Duration = Duration::from_millis(500);
 
-/// The holder's snapshots for a move. They outlast its daemon, so that a restart costs only a
-/// difference.
+/// The primary node's snapshots for a move. They survive a daemon restart, so that the move can
+/// continue incrementally.
 pub(crate) struct Outgoing {
     home: PathBuf,
     /// Serializes work on the snapshots. The blocking work of a cancelled pass goes on, and must
@@ -117,14 +117,14 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Returns once the tasks need the room that the snapshots take.
+    /// Returns once the tasks need the disk space that the snapshots use.
     async fn until_crowded(&self) -> VolumeError {
         loop {
-            let room = self.on_store(|store| Ok(store.room()?)).await;
-            if room.is_ok_and(|room| room.free_bytes < room.reserve_bytes) {
+            let space = self.on_store(|store| Ok(store.space()?)).await;
+            if space.is_ok_and(|space| space.free_bytes < space.reserve_bytes) {
                 return VolumeError::Failed("the volume is too full for snapshots".to_owned());
             }
-            tokio::time::sleep(ROOM_PERIOD).await;
+            tokio::time::sleep(SPACE_PERIOD).await;
         }
     }
 
@@ -151,8 +151,8 @@ pub(crate) async fn has_snapshots(staged: &StagedVolume) -> Result<bool> {
 /// The target's part of a pass. After the last one, the staged volume's data is the snapshot. The
 /// caller answers `()`.
 ///
-/// `refusal` is why an earlier pass has failed here. Returns false if the holder was told to send
-/// files instead.
+/// `refusal` is why an earlier pass has failed here. Returns false if the primary node was told to
+/// send files instead.
 pub(crate) async fn receive(
     context: &Context,
     mut staged: StagedVolume,
@@ -172,7 +172,7 @@ pub(crate) async fn receive(
     let Plan { snapshot, parent, .. } = next(stream).await?;
     let name = wire::name(snapshot);
     if whole.as_ref() == Some(&name) || (parent.is_some() && parent != whole) {
-        return Err(VolumeError::Unavailable("the holder has ignored the offer".to_owned()));
+        return Err(VolumeError::Unavailable("the primary node ignored the offer".to_owned()));
     }
     if parent.is_none() && has_begun {
         staged = stage_anew(context, staged.operation).await?;
@@ -201,7 +201,7 @@ pub(crate) async fn receive(
     .await
 }
 
-/// Empties the staged volume. An image has no room for two unrelated states of the data.
+/// Empties the staged volume. An image is too small for two unrelated versions of the data.
 pub(crate) async fn stage_anew(context: &Context, operation: OperationId) -> Result<StagedVolume> {
     context.report(|report| report.operation = None);
     context.engine.volume_unstage(operation).await?;
@@ -215,6 +215,7 @@ fn obstacle(context: &Context, staged: &StagedVolume, has_begun: bool) -> Option
     if !has_programs || (!has_begun && btrfs::layout(&staged.home) != Layout::Btrfs) {
         Some("the target does not keep the volume on btrfs, or lacks btrfs-progs".to_owned())
     } else {
-        (!has_begun && has_files()).then(|| "the target has begun with files".to_owned())
+        (!has_begun && has_files())
+            .then(|| "the target has already started a file-by-file transfer".to_owned())
     }
 }

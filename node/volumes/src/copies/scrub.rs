@@ -62,7 +62,7 @@ impl Scrub {
         buffer: &mut [u8],
     ) -> io::Result<()> {
         let mut path = snapshot.to_owned();
-        // A path through a symbolic link is skipped. Since the last step, the holder may have
+        // A path through a symbolic link is skipped. Since the last step, the primary node may have
         // replaced any directory by a link.
         for part in &name {
             path.push(part);

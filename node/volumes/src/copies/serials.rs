@@ -1,5 +1,5 @@
-//! The holder's note of its last transfer to each standby, by which it detects that its own disk
-//! was rolled back.
+//! The primary node's local record of its last transfer to each standby. It lets the node detect
+//! that its own disk was reverted to a snapshot.
 //!
 //! A note is an empty file beside the volume's record, `sent.VOLUME.STANDBY.EPOCH.NUMBER`. So it
 //! follows the data through every rename, and can be changed on a full disk.
@@ -39,7 +39,8 @@ pub(crate) async fn find_newer(ctx: &Context, home: &Path) -> Result<Option<Node
 }
 
 /// If a standby has a newer copy, reports the last transfer to it that this disk has noted. The
-/// leader sees from that whether a holder whose disk was rolled back has its newer data again.
+/// leader sees from that whether a primary node whose disk was rolled back has its newer data
+/// again.
 pub(crate) async fn report_sent(ctx: &Context) -> Result<()> {
     let volume = ctx.volume();
     let Some(standby) = volume.newer_copy() else { return Ok(()) };
@@ -62,7 +63,7 @@ async fn ask(ctx: &Context, standby: NodeId) -> Option<Serial> {
 
 /// The last transfer to each standby.
 pub(super) async fn read(ctx: &Context, home: &Path) -> Result<BTreeMap<NodeId, Serial>> {
-    let (volume_id, home) = (ctx.stamp.volume_id, home.to_owned());
+    let (volume_id, home) = (ctx.marker.volume_id, home.to_owned());
     blocking(move || notes(&home, volume_id).map_err(VolumeError::disk("read", &home))).await
 }
 
@@ -73,7 +74,7 @@ pub(super) async fn note(
     standby: NodeId,
     serial: Serial,
 ) -> Result<()> {
-    let (volume_id, home) = (ctx.stamp.volume_id, home.to_owned());
+    let (volume_id, home) = (ctx.marker.volume_id, home.to_owned());
     blocking(move || {
         write(&home, volume_id, standby, serial).map_err(VolumeError::disk("write to", &home))
     })

@@ -1,4 +1,5 @@
-//! A standby's part: receives snapshots, says how old its copy is, and stages it for a failover.
+//! The standby's side of replication: receives snapshots, reports the age of its copy, and stages
+//! it for a failover.
 
 use super::copy_store::{CopyStore, Record};
 use super::moment::{Clocks, Moment};
@@ -9,9 +10,9 @@ use crate::error::{Result, VolumeError};
 use crate::images;
 use crate::orders::copy_staging;
 use shoal_engine::btrfs::Store;
-use shoal_engine::{Stamp, VolumeStage};
+use shoal_engine::{GenerationMarker, VolumeStage};
 use shoal_model::OperationId;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use shoal_model::volume::DataSource;
 use shoal_model::volume::status::Serial;
 use shoal_spawn::blocking;
@@ -70,8 +71,8 @@ pub(crate) async fn watch_binds(ctx: &Context, paths: Vec<String>) {
     }
 }
 
-/// Reads the whole copy. A damaged one stays until the holder has sent a new one, because it may be
-/// all that is left.
+/// Reads the whole copy. A damaged one stays until the primary node has sent a new one, because it
+/// may be all that is left.
 async fn scrub(ctx: &Context) -> Result<()> {
     let mut scrub = Scrub::default();
     loop {
@@ -101,17 +102,17 @@ async fn scrub(ctx: &Context) -> Result<()> {
     }
 }
 
-/// Takes one snapshot from the holder.
+/// Takes one snapshot from the primary node.
 pub(crate) async fn receive(ctx: &Context, mut stream: RpcStream) -> Result<()> {
     let received = exchange(ctx, &mut stream).await;
-    // A broken stream is not reported here, because the holder knows its cause.
+    // A broken stream is not reported here, because the primary node knows its cause.
     if !matches!(received, Err(VolumeError::Stream(_))) {
         ctx.report(|report| report.copy_problem = received.as_ref().err().map(|err| chain(err)));
     }
     if received.is_err()
         && let Err(err) = with_copy_store(ctx, |copy_store| copy_store.tidy()).await
     {
-        tracing::warn!(err = chain(&err), "a part of a snapshot is left");
+        tracing::warn!(err = chain(&err), "failed to remove a partial snapshot");
     }
     received
 }
@@ -125,12 +126,16 @@ pub(crate) async fn promote(ctx: &Context, operation: OperationId) -> Result<()>
     })
     .await?;
     let Some((store, record)) = found else {
-        let text = "the node has no whole copy; choose another with `--node`";
+        let text = "the node has no complete standby copy; choose another with `--node`";
         return Err(VolumeError::Failed(text.to_owned()));
     };
     let mut snapshots = record.snapshots;
     if let Some(chosen) = ctx.volume().status.operation.and_then(|operation| operation.snapshot) {
-        let gone = || VolumeError::Failed("the copy has advanced meanwhile; try again".to_owned());
+        let gone = || {
+            VolumeError::Failed(
+                "the standby copy was updated in the meantime; try again".to_owned(),
+            )
+        };
         let place =
             snapshots.iter().position(|name| *name == wire::name(chosen)).ok_or_else(gone)?;
         snapshots.drain(..place);
@@ -140,11 +145,11 @@ pub(crate) async fn promote(ctx: &Context, operation: OperationId) -> Result<()>
     Ok(())
 }
 
-/// Makes a local volume with this stamp of a snapshot of the copy, and returns its name. `None`:
-/// there is no copy.
+/// Creates a local volume from a snapshot of the copy, gives it this generation marker, and returns
+/// its name. `None`: there is no copy.
 pub(crate) async fn set_aside(
     ctx: &Context,
-    stamp: Stamp,
+    marker: GenerationMarker,
     snapshot: u128,
 ) -> Result<Option<String>> {
     let (found, _copy_store) =
@@ -152,7 +157,7 @@ pub(crate) async fn set_aside(
     let Some((store, Record { mut snapshots, .. })) = found else { return Ok(None) };
     snapshots.sort_by_key(|name| *name != wire::name(snapshot));
     let id = copy_staging(&ctx.volume());
-    let stage = VolumeStage { stamp, copy: Some((store, snapshots)), ..ctx.stage_of(id) };
+    let stage = VolumeStage { marker, copy: Some((store, snapshots)), ..ctx.stage_of(id) };
     ctx.engine.volume_stage(stage).await?;
     ctx.engine.volume_seal(id).await?;
     Ok(Some(ctx.engine.volume_set_staged_aside(id).await?))
@@ -200,13 +205,13 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
     let Plan { snapshot, parent, age, serial: planned } = next(stream).await?;
     let name = wire::name(snapshot);
     let as_of = Moment { clocks, age };
-    let epoch = Some(ctx.stamp.epoch);
+    let epoch = Some(ctx.marker.epoch);
     if offered.first() != Some(&name) {
         if offered.contains(&name)
             || (planned.is_some() && planned <= serial)
             || parent.as_ref().is_some_and(|parent| !offered.contains(parent))
         {
-            return Err(VolumeError::Unavailable("the holder has ignored the offer".to_owned()));
+            return Err(VolumeError::Unavailable("the primary node ignored the offer".to_owned()));
         }
         let snapshots: Vec<_> = [name].into_iter().chain(parent.clone()).collect();
         let (store, home) = with_copy_store(ctx, move |copy_store| match parent {
@@ -295,15 +300,15 @@ async fn feed(stream: &mut RpcStream, store: &Store, mut input: Option<ChildStdi
         // A btrfs image has a fixed size. Only a store directly on the node's disk could fill that
         // disk.
         if !store.is_image() {
-            let room = store.room()?;
-            if room.free_bytes < room.reserve_bytes {
+            let space = store.space()?;
+            if space.free_bytes < space.reserve_bytes {
                 let text = "the disk is nearly full; free some";
                 return Err(VolumeError::Unavailable(text.to_owned()));
             }
             // The store is synced regularly to keep its free space accurate. btrfs counts dirty
             // pages as free space, and a few bytes of a stream can dirty a whole page.
             unsynced_bytes += data.len() as u64;
-            if unsynced_bytes > room.reserve_bytes / 2 || synced_at.elapsed() > UNSYNCED_MAX {
+            if unsynced_bytes > space.reserve_bytes / 2 || synced_at.elapsed() > UNSYNCED_MAX {
                 let store = store.clone();
                 blocking(move || Ok::<_, VolumeError>(store.sync()?)).await?;
                 (unsynced_bytes, synced_at) = (0, Instant::now());
@@ -323,6 +328,6 @@ async fn with_copy_store<T: Send + 'static>(
     work: impl FnOnce(CopyStore) -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let data_root = ctx.data_root().to_owned();
-    let volume_id = ctx.stamp.volume_id;
+    let volume_id = ctx.marker.volume_id;
     blocking(move || work(CopyStore::lock(&data_root, volume_id)?)).await
 }

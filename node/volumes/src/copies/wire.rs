@@ -1,8 +1,9 @@
-//! What holder and standby say on one stream, and the programs at its ends.
+//! The replication protocol between a primary node and a standby, and the btrfs programs that run
+//! at both ends.
 //!
-//! The standby sends an [`Offer`], and the holder a [`Plan`]. Unless the standby has that snapshot,
-//! [`Piece`]s follow. The standby answers `()` once the copy counts. Either side gives up by
-//! dropping the stream.
+//! The standby sends an [`Offer`], and the primary node a [`Plan`]. Unless the standby has that
+//! snapshot, [`Piece`]s follow. The standby answers `()` once the copy is usable. Either side
+//! aborts by dropping the stream.
 
 use crate::context::REASON_CHARS_MAX;
 use crate::error::{Result, VolumeError};
@@ -10,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use shoal_model::codec::Added;
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use shoal_model::volume::status::Serial;
 use shoal_transport::{RpcStream, StreamError};
 use std::process::Stdio;
@@ -58,8 +59,8 @@ pub(super) enum Piece {
 }
 
 /// Detects bytes that were lost or changed between `btrfs send` and `btrfs receive`. TLS keeps
-/// strangers out, and a hostile holder could send a matching hash for any data, so a cryptographic
-/// hash would only halve the speed.
+/// third parties out, and a hostile primary node could send a matching hash for any data, so a
+/// cryptographic hash would only halve the speed.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Checksum {
     bytes: u64,

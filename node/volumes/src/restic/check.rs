@@ -7,7 +7,7 @@
 use super::output::{Trouble, gist};
 use super::{Call, Restic, WORK_SILENCE_MAX};
 use crate::error::Result;
-use shoal_model::volume::checks::{CheckVerdict, Checks, Share};
+use shoal_model::volume::checks::{CheckOutcome, Checks, Share};
 use std::collections::BTreeSet;
 
 /// The maximum number of attempts at a check, which is repeated if old backups were removed while
@@ -19,21 +19,21 @@ const SHORT_ID_CHARS: usize = 8;
 impl Restic {
     /// Looks at all snapshots and at the presence of all data, and reads the share of the data
     /// whose turn it is.
-    pub(crate) async fn examine(&self, earlier: &Checks) -> Result<CheckVerdict> {
-        let last = earlier.last.as_ref().map(|record| &record.verdict);
+    pub(crate) async fn examine(&self, earlier: &Checks) -> Result<CheckOutcome> {
+        let last = earlier.last.as_ref().map(|record| &record.result);
         let share = Share::after(last, self.files("packs").await?.len());
-        let verdict = |damage| CheckVerdict { share, damage, inventory: None };
+        let outcome = |damage| CheckOutcome { share, damage, inventory: None };
         let subset = format!("--read-data-subset={}/{}", share.number, share.of);
         let call = Call::reading(&["check", &subset], WORK_SILENCE_MAX);
         if self.run(&call).await?.0.code == Some(0) {
-            return Ok(verdict(None));
+            return Ok(outcome(None));
         }
         for _ in 0..ATTEMPTS_MAX {
             let indexes = self.files("index").await?;
             let snapshots = self.files("snapshots").await?;
             let (ended, _) = self.run(&call).await?;
             if ended.code != Some(1) || Trouble::of(&ended) != Trouble::Other {
-                return self.check("check", &ended).map(|()| verdict(None));
+                return self.check("check", &ended).map(|()| outcome(None));
             }
             // If the server has gone away, these listings fail too, so an outage is not reported as
             // damage.
@@ -42,7 +42,7 @@ impl Restic {
             let mut forgotten =
                 snapshots.difference(&remaining).filter_map(|id| id.get(..SHORT_ID_CHARS));
             if !was_pruned && !forgotten.any(|id| ended.error_output.contains(id)) {
-                return Ok(verdict(Some(gist(&ended.error_output))));
+                return Ok(outcome(Some(gist(&ended.error_output))));
             }
         }
         Err(self.failure("check", "old backups were removed during each attempt"))

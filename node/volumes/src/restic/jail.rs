@@ -14,7 +14,7 @@ use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 use shoal_engine::sandbox::{Bind, Root, Sandbox};
 use shoal_engine::{NodeGroup, oom_score};
-use shoal_model::rank::Rank;
+use shoal_model::task::priority::Priority;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::process::CommandExt as _;
@@ -114,11 +114,11 @@ impl Jail {
         let (process, stdin, stdout) = starting.await.map_err(io::Error::other)??;
         let pid = process.pid.as_raw();
         let ranking = shoal_spawn::spawn_blocking(move || {
-            oom_score::set(pid, oom_score::of(Rank::Chore))?;
+            oom_score::set(pid, oom_score::of(Priority::Chore))?;
             node.map_or(Ok(()), |node| node.add_chore(pid.cast_unsigned()))
         });
         if let Ok(Err(err)) = ranking.await {
-            tracing::debug!(%err, "failed to give restic the rank of a chore");
+            tracing::debug!(%err, "failed to lower the priority of restic");
         }
         Ok((process, stdin, stdout))
     }

@@ -45,7 +45,7 @@ const VOLUME: &str = "/volume";
 /// Where a restore puts that directory.
 const RESTORED_VOLUME: &str = "/restored/volume";
 const PROGRAM: &str = "/restic";
-const FOLDER: &str = "/repository";
+const DIRECTORY: &str = "/repository";
 const SSH: &str = "/ssh -F /dev/null -i /ssh-key -o IdentitiesOnly=yes -o BatchMode=yes -o StrictHostKeyChecking=yes \
                    -o UserKnownHostsFile=/known-hosts -o ConnectTimeout=30 -o ServerAliveInterval=60";
 
@@ -87,7 +87,7 @@ pub(crate) enum Content<'a> {
 /// One repository, with its credentials.
 pub(crate) struct Restic {
     location: String,
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     /// What all calls have in common.
     jail: Jail,
     /// A call has found that the repository forbids deleting.
@@ -132,10 +132,10 @@ impl Restic {
         })?;
         let mut variables = credentials.variables.0.clone();
         let known_hosts = variables.remove(SSH_KNOWN_HOSTS);
-        let folder =
-            matches!(place, RepositoryLocation::Folder(_)).then(|| PathBuf::from(location));
+        let directory =
+            matches!(place, RepositoryLocation::Directory(_)).then(|| PathBuf::from(location));
         let inside = match (place, variables.get(REST_USERNAME)) {
-            (RepositoryLocation::Folder(_), _) => FOLDER.to_owned(),
+            (RepositoryLocation::Directory(_), _) => DIRECTORY.to_owned(),
             (RepositoryLocation::Rest, Some(user)) => {
                 with_login(location, user, variables.get(REST_PASSWORD).map_or("", String::as_str))
             }
@@ -167,7 +167,7 @@ impl Restic {
         }
         Ok(Self {
             location: location.to_owned(),
-            folder,
+            directory,
             jail,
             is_append_only: AtomicBool::new(false),
         })
@@ -195,8 +195,8 @@ impl Restic {
         &self.location
     }
 
-    pub(crate) const fn is_folder(&self) -> bool {
-        self.folder.is_some()
+    pub(crate) const fn is_directory(&self) -> bool {
+        self.directory.is_some()
     }
 
     /// Whether the calls so far have found that the repository forbids deleting.
@@ -204,21 +204,23 @@ impl Restic {
         self.is_append_only.load(Ordering::Relaxed)
     }
 
-    /// Refuses a folder that would be lost together with `dir`, or be backed up into itself.
+    /// Refuses a directory that would be lost together with `dir`, or be backed up into itself.
     pub(crate) async fn keep_out_of(&self, dir: &Path) -> Result<()> {
-        let (Some(folder), dir) = (self.folder.clone(), dir.to_owned()) else { return Ok(()) };
+        let (Some(directory), dir) = (self.directory.clone(), dir.to_owned()) else {
+            return Ok(());
+        };
         blocking(move || {
-            let real = folder
+            let real = directory
                 .ancestors()
                 .find_map(|ancestor| ancestor.canonicalize().ok())
                 .unwrap_or_default();
             if !dir.canonicalize().is_ok_and(|dir| real.starts_with(dir)) {
                 return Ok(());
             }
-            let folder = folder.display();
+            let directory = directory.display();
             let dir = dir.display();
             Err(VolumeError::Failed(format!(
-                "repository `{folder}` lies inside `{dir}`: use a folder on another disk"
+                "repository `{directory}` lies inside `{dir}`: use a directory on another disk"
             )))
         })
         .await
@@ -234,30 +236,30 @@ impl Restic {
     }
 
     /// Creates a repository where [`Self::exists`] has found none. Fails if `backups` shows an
-    /// earlier success, because the repository was lost then. The exception is a folder whose
+    /// earlier success, because the repository was lost then. The exception is a directory whose
     /// backups may have been made `on_another_node`, which only returns a warning. Two callers may
-    /// do this at once only for a folder.
+    /// do this at once only for a directory.
     pub(crate) async fn create(
         &self,
         backups: &Backups,
         on_another_node: bool,
     ) -> Result<Option<String>> {
-        if backups.last_success.is_some() && !(self.is_folder() && on_another_node) {
+        if backups.last_success.is_some() && !(self.is_directory() && on_another_node) {
             return Err(VolumeError::Failed(format!(
                 "repository `{}` had backups, and is gone or has lost its file `config`: bring it back, or turn the \
                  backups off and on to begin a new one",
                 self.location
             )));
         }
-        let _lock = match self.folder.clone() {
-            Some(folder) => Some(lock_folder(folder).await?),
+        let _lock = match self.directory.clone() {
+            Some(directory) => Some(lock_directory(directory).await?),
             None => None,
         };
         if self.exists().await? {
             return Ok(None);
         }
-        if let Some(folder) = self.folder.clone() {
-            blocking(move || require_unused(&folder)).await?;
+        if let Some(directory) = self.directory.clone() {
+            blocking(move || require_unused(&directory)).await?;
         }
         self.check("create", &self.run(&Call::writing(&["init"])).await?.0)?;
         let warning = format!(
@@ -310,8 +312,8 @@ impl Restic {
             }
             _ => self.check("back up to", &ended).map(|()| None)?,
         };
-        let summary =
-            summary.ok_or_else(|| self.failure("back up to", "restic has named no snapshot"))?;
+        let summary = summary
+            .ok_or_else(|| self.failure("back up to", "restic did not report a snapshot id"))?;
         Ok(MadeBackup {
             snapshot: summary.snapshot_id,
             size_bytes: summary.total_bytes_processed,
@@ -436,9 +438,9 @@ impl Restic {
     }
 
     async fn run(&self, call: &Call<'_>) -> Result<(Ended, Vec<u8>)> {
-        // The repository's folder is checked before restic starts. After a failed start it would be
-        // too late, because the backup of another volume may have made the folder by then.
-        if self.lacks_folder().await {
+        // The repository's directory is checked before restic starts. After a failed start it would
+        // be too late, because the backup of another volume may have made the directory by then.
+        if self.lacks_directory().await {
             return Ok((Ended { code: Some(10), error_output: String::new() }, Vec::new()));
         }
         let mut input = call.feed.map(|feed| feed()).transpose()?;
@@ -465,7 +467,7 @@ impl Restic {
             let mut output = Vec::new();
             match stdout.take(OUTPUT_BYTES_MAX).read_to_end(&mut output).await {
                 Ok(count) if (count as u64) < OUTPUT_BYTES_MAX => Ok(output),
-                Ok(_) => Err(self.failure("read", "restic has printed too much")),
+                Ok(_) => Err(self.failure("read", "restic's output is too large")),
                 Err(err) => Err(self.failure("read", &err.to_string())),
             }
         };
@@ -476,18 +478,18 @@ impl Restic {
         Ok((ended, output))
     }
 
-    async fn lacks_folder(&self) -> bool {
-        let Some(folder) = &self.folder else { return false };
-        tokio::fs::try_exists(folder).await.is_ok_and(|exists| !exists)
+    async fn lacks_directory(&self) -> bool {
+        let Some(directory) = &self.directory else { return false };
+        tokio::fs::try_exists(directory).await.is_ok_and(|exists| !exists)
     }
 
     fn jail_for(&self, call: &Call<'_>) -> Jail {
         let mut jail = self.jail.clone();
-        let folder = self
-            .folder
+        let directory = self
+            .directory
             .clone()
-            .map(|from| Bind::new(from, FOLDER).writable(call.writes).without_symlinks());
-        jail.binds.extend(folder.into_iter().chain(call.bind.clone()));
+            .map(|from| Bind::new(from, DIRECTORY).writable(call.writes).without_symlinks());
+        jail.binds.extend(directory.into_iter().chain(call.bind.clone()));
         // Only these long calls get a low priority. A user waits for a list or a restore, and other
         // nodes wait for the short calls that hold a lock.
         let command = call.args.iter().find(|arg| !arg.starts_with('-'));
@@ -551,18 +553,18 @@ fn program(inside: &'static str, package: &str) -> Result<Bind> {
     Ok(Bind::new(from, inside))
 }
 
-/// Makes the folder, and keeps others from making a repository in it.
-async fn lock_folder(folder: PathBuf) -> Result<File> {
+/// Makes the directory, and keeps others from making a repository in it.
+async fn lock_directory(directory: PathBuf) -> Result<File> {
     blocking(move || {
         // Parent directories are not created, because a missing one may be a disk that is not
         // mounted.
-        match fs::DirBuilder::new().mode(0o700).create(&folder) {
+        match fs::DirBuilder::new().mode(0o700).create(&directory) {
             Err(err) if err.kind() == io::ErrorKind::AlreadyExists => {}
-            made => made.map_err(VolumeError::disk("create the repository", &folder))?,
+            made => made.map_err(VolumeError::disk("create the repository", &directory))?,
         }
-        let path = folder.join(".init-lock");
+        let path = directory.join(".init-lock");
         // The lock file is opened without following links or blocking. Others may write to the
-        // folder, so the name could be a link to any file of this node, or a pipe.
+        // directory, so the name could be a link to any file of this node, or a pipe.
         let mut options = File::options();
         options.create(true).append(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK);
         let file = options.open(&path).map_err(VolumeError::disk("create", &path))?;
@@ -572,15 +574,16 @@ async fn lock_folder(folder: PathBuf) -> Result<File> {
     .await
 }
 
-/// Fails if the folder holds the remains of a repository. Old versions of restic would add a new
+/// Fails if the directory holds the remains of a repository. Old versions of restic would add a new
 /// key there, which makes the remains unreadable for good.
-fn require_unused(folder: &Path) -> Result<()> {
+fn require_unused(directory: &Path) -> Result<()> {
     let is_used =
-        |part: &&str| fs::read_dir(folder.join(part)).is_ok_and(|mut it| it.next().is_some());
+        |part: &&str| fs::read_dir(directory.join(part)).is_ok_and(|mut it| it.next().is_some());
     if ["keys", "snapshots", "index"].iter().any(is_used) {
         Err(VolumeError::Failed(format!(
-            "repository `{}` is damaged: it has lost its file `config`: bring that back, or use another folder",
-            folder.display()
+            "repository `{}` is damaged: it has lost its file `config`: restore that file, or use \
+             another directory",
+            directory.display()
         )))
     } else {
         Ok(())

@@ -4,14 +4,14 @@
 use super::jail::Ended;
 use serde::Deserialize;
 use shoal_model::Timestamp;
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 
 /// The maximum number of characters that are quoted from a line of restic's error output.
 const GIST_CHARS_MAX: usize = 300;
 /// The maximum number of characters that are quoted from a name in a repository.
 const NAME_CHARS_MAX: usize = 255;
 
-/// How a folder, an SFTP server, a REST server and S3 say that a file is not there.
+/// How a directory, an SFTP server, a REST server and S3 say that a file is not there.
 const ABSENT: [&str; 5] = [
     "no such file or directory",
     "file does not exist",
@@ -62,7 +62,7 @@ pub(super) fn is_denied(ended: &Ended) -> bool {
     WORDS.iter().any(|words| output.contains(words))
 }
 
-/// The gist of an error output: its first line, which tends to have the cause, and the verdict.
+/// Summarizes an error output: its first line, which usually has the cause, and the final error.
 pub(super) fn gist(error_output: &str) -> String {
     #[derive(Deserialize)]
     struct Line {
@@ -77,13 +77,13 @@ pub(super) fn gist(error_output: &str) -> String {
     };
     let lines = error_output.lines().filter(|line| !is_noise(line));
     let lines: Vec<_> = lines.map(plain).collect();
-    let verdict = lines.iter().rfind(|line| line.starts_with("Fatal")).or(lines.last());
-    let mut parts: Vec<_> = [lines.first(), verdict].into_iter().flatten().collect();
+    let outcome = lines.iter().rfind(|line| line.starts_with("Fatal")).or(lines.last());
+    let mut parts: Vec<_> = [lines.first(), outcome].into_iter().flatten().collect();
     parts.dedup();
     let parts =
         parts.iter().map(|line| printable(line.trim_start_matches("Fatal: "), GIST_CHARS_MAX));
     let gist = parts.collect::<Vec<_>>().join("; ");
-    if gist.is_empty() { "restic has ended without a word".to_owned() } else { gist }
+    if gist.is_empty() { "restic exited without an error message".to_owned() } else { gist }
 }
 
 /// The last line of `backup --json`.

@@ -1,10 +1,11 @@
-//! The calls of restic that only rehearsals, single files and deployments need. They take no lock.
+//! The restic calls that only restore tests, single-file reads and deployments need. They don't
+//! lock the repository.
 
 use super::output::{Trouble, is_denied};
 use super::{Call, Restic, VOLUME, WORK_SILENCE_MAX};
 use crate::error::{Result, VolumeError};
 use shoal_engine::NodeGroup;
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
@@ -12,7 +13,7 @@ use tokio::sync::mpsc;
 const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 impl Restic {
-    /// Gives all calls a low priority for processors and disks.
+    /// Gives all calls a low CPU and I/O priority.
     pub(crate) fn in_background(mut self, node: &NodeGroup) -> Self {
         self.jail.node = Some(node.clone());
         self.jail.gives_way = true;
@@ -32,7 +33,7 @@ impl Restic {
         let opened = self.check("open", &ended).map(|()| true);
         match Trouble::of(&ended) {
             Trouble::Missing => Ok(false),
-            Trouble::Other if !self.is_folder() && !is_denied(&ended) => opened.map_err(silent),
+            Trouble::Other if !self.is_directory() && !is_denied(&ended) => opened.map_err(silent),
             _ => opened,
         }
     }

@@ -1,13 +1,13 @@
-//! Compares the snapshots in a repository with the ledger. Pure.
+//! Compares the snapshots in a repository with the backup catalog. Pure.
 //!
 //! A removal of old backups is never reported, because a crash could lose that report. Instead, a
-//! snapshot is missed only if the retention keeps it.
+//! snapshot counts as missing only if the retention policy would keep it.
 
 use crate::counts::{CLOCK_ERROR_MAX, counted};
 use shoal_model::Timestamp;
 use shoal_model::volume::Retention;
-use shoal_model::volume::ledger::{
-    Inventory, Ledger, Maker, NOTED_MAX, Noted, Seen, ShortId, Sighting,
+use shoal_model::volume::catalog::{
+    Catalog, Inventory, Maker, NOTED_MAX, Noted, Seen, ShortId, Sighting,
 };
 use shoal_model::volume::policy::KEEP_ALL_FOR_DEFAULT;
 use std::cmp::Reverse;
@@ -15,14 +15,14 @@ use std::collections::BTreeSet;
 
 /// The next inventory. `listed` has the oldest snapshot first.
 pub(super) fn compare(
-    ledger: &Ledger,
+    catalog: &Catalog,
     listed: &[Seen],
     keep: Retention,
     now: Timestamp,
 ) -> Inventory {
-    let before = &ledger.inventory;
+    let before = &catalog.inventory;
     let made_by = |maker: Maker| {
-        let fitting = listed.iter().filter(move |seen| ledger.maker_of(seen) == maker);
+        let fitting = listed.iter().filter(move |seen| catalog.maker_of(seen) == maker);
         fitting.map(|seen| (seen.at, seen.snapshot))
     };
     let ids: BTreeSet<_> = listed.iter().map(|seen| seen.snapshot).collect();
@@ -59,8 +59,8 @@ fn kept(mut all: Vec<(Timestamp, ShortId)>, keep: Retention, now: Timestamp) -> 
     all.into_iter().chain(by_count).map(|(_, snapshot)| snapshot).collect()
 }
 
-/// As many snapshots as fit into a ledger, and the time up to which some are left out. The oldest
-/// is among them, because a bucket's rule of expiry takes that first.
+/// As many snapshots as fit into a backup catalog, and the time up to which some are left out. The
+/// oldest is among them, because a bucket's lifecycle rule deletes that one first.
 fn sample(oldest_first: Vec<Noted>) -> (Vec<Noted>, Timestamp) {
     const HALF: usize = NOTED_MAX / 2;
     if oldest_first.len() <= NOTED_MAX {

@@ -9,13 +9,13 @@ use crate::counts::CLOCK_ERROR_MAX;
 use crate::error::{Result, VolumeError};
 use crate::restic::{Restic, Snapshot};
 use parking_lot::Mutex;
-use shoal_model::error::chain;
-use shoal_model::time::ClockWatch;
+use shoal_model::primitives::error::chain;
+use shoal_model::primitives::time::ClockWatch;
 use shoal_model::volume::Retention;
-use shoal_model::volume::checks::{CheckVerdict, REPAIR_ADVICE, Share};
-use shoal_model::volume::ledger::{
-    Caveat, DiskNote, Hold, Inventory, Ledger, Maker, Seen, ShortId, Sighting,
+use shoal_model::volume::catalog::{
+    Catalog, Caveat, DiskNote, Hold, Inventory, Maker, Seen, ShortId, Sighting,
 };
+use shoal_model::volume::checks::{CheckOutcome, REPAIR_ADVICE, Share};
 use shoal_model::volume::status::{Backups, MadeBackup};
 use shoal_model::{NodeId, Timestamp};
 use std::sync::LazyLock;
@@ -52,7 +52,7 @@ pub(crate) struct Expected<'a> {
 /// The backups of one volume, or of the cluster's state, as their repository lists them.
 #[derive(Clone)]
 pub(crate) struct Review {
-    ledger: Ledger,
+    catalog: Catalog,
     keep: Retention,
     hold: Option<Hold>,
     is_damaged: bool,
@@ -63,25 +63,25 @@ pub(crate) struct Review {
 /// Why no backup is removed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Obstacle {
-    #[error("the repository is damaged, so this backup may not come back; {}", REPAIR_ADVICE)]
+    #[error("the repository is damaged, so this backup may not be restorable; {}", REPAIR_ADVICE)]
     Damaged,
     #[error("{0}")]
     Unlisted(String),
     #[error(
-        "this cluster was restored and may be a drill; if it is the real one, run `shoal swarm \
-         backup --accept`"
+        "this cluster was restored and may be a recovery drill; if it is the production cluster, \
+         run `shoal swarm backup --accept`"
     )]
     Restored,
     #[error("a node with this data has a clone: see `shoal status`")]
     Cloned,
     #[error(
-        "this server has a new address and may be a clone; that doubt ends by itself, or with \
-         `--accept`"
+        "this machine has a new address and may be a clone; wait for this to clear automatically, \
+         or use `--accept`"
     )]
     Moved,
     #[error("the repository has {0} that this cluster does not remember: see `shoal status`")]
     Unknown(Sighting),
-    #[error("the volume was put back to a time before {0}: see `shoal status`")]
+    #[error("the volume was reverted to a snapshot from before {0}: see `shoal status`")]
     Forgotten(Sighting),
     /// Pruning would destroy the data of snapshots that can still be brought back.
     #[error("the repository lacks {0} that this cluster has made: see `shoal status`")]
@@ -90,35 +90,35 @@ pub(crate) enum Obstacle {
     ClockJumped,
 }
 
-/// Checks a repository, and compares its snapshots that have `tag` with the ledger.
+/// Checks a repository, and compares its snapshots that have `tag` with the backup catalog.
 pub(crate) async fn check(
     restic: &Restic,
     tag: &str,
     expected: Expected<'_>,
-) -> Result<CheckVerdict> {
-    // The snapshots are listed before the check, because the ledger does not know the backups that
-    // begin during a long check.
+) -> Result<CheckOutcome> {
+    // The snapshots are listed before the check, because the backup catalog does not know the
+    // backups that begin during a long check.
     let listed = restic.snapshots(tag, true).await;
     let checks = &expected.backups.checks;
-    let verdict = if checks.only_compares() {
-        // This verdict is a placeholder. When only a comparison was requested, the leader reads
+    let outcome = if checks.only_compares() {
+        // This result is a placeholder. When only a comparison was requested, the leader reads
         // nothing but the inventory.
-        CheckVerdict { share: Share::after(None, 0), damage: None, inventory: None }
+        CheckOutcome { share: Share::after(None, 0), damage: None, inventory: None }
     } else {
         restic.examine(checks).await?
     };
-    if verdict.damage.is_some() && listed.is_err() {
-        return Ok(verdict);
+    if outcome.damage.is_some() && listed.is_err() {
+        return Ok(outcome);
     }
     let review = Review::new(expected, Ok(listed?));
-    if restic.is_folder() && review.is_another_folder(expected.node_id) {
+    if restic.is_directory() && review.is_another_directory(expected.node_id) {
         return Err(VolumeError::Failed(format!(
-            "`{}` on this node lacks the last backups: they were deleted, or are in the folder of \
-             another node; make a new one",
+            "`{}` on this node lacks the last backups: they were deleted, or are in that \
+             directory on another node; create a new backup",
             restic.location()
         )));
     }
-    Ok(CheckVerdict { inventory: review.inventory(), ..verdict })
+    Ok(CheckOutcome { inventory: review.inventory(), ..outcome })
 }
 
 /// The doubt that the maker of a snapshot has written into it.
@@ -141,22 +141,22 @@ impl Review {
     pub(crate) async fn before_backup(restic: &Restic, tag: &str, expected: Expected<'_>) -> Self {
         let listed = restic.snapshots(tag, true).await;
         let mut review = Self::new(expected, listed.map_err(|err| Obstacle::Unlisted(chain(&err))));
-        if restic.is_folder() {
-            review.enter_folder(expected.node_id);
+        if restic.is_directory() {
+            review.enter_directory(expected.node_id);
         }
         review
     }
 
     fn new(expected: Expected<'_>, listed: Result<Vec<Snapshot>, Obstacle>) -> Self {
         let Expected { backups, keep, hold, .. } = expected;
-        let mut ledger = std::mem::take(backups.clone().ledger_mut());
-        ledger.attempts.extend(backups.wanted);
-        let inventory = &mut ledger.inventory;
+        let mut catalog = std::mem::take(backups.clone().catalog_mut());
+        catalog.attempts.extend(backups.wanted);
+        let inventory = &mut catalog.inventory;
         if let Some(Hold::Restored(at)) = hold {
             inventory.restored_at = Some(at);
         }
-        // A new ledger dates the last backup by the leader's clock, and the holder's clock may be
-        // ahead. So `accepted_until` is raised to that snapshot's own time.
+        // A new backup catalog dates the last backup by the leader's clock, and the primary node's
+        // clock may be ahead. So `accepted_until` is raised to that snapshot's own time.
         if let Some(last) = backups.last_success.as_ref().filter(|_| inventory.revision == 0) {
             let mut all = listed.iter().flatten();
             let found = all.find(|snapshot| snapshot.id.starts_with(&last.made.snapshot));
@@ -164,43 +164,44 @@ impl Review {
             inventory.accepted_until = inventory.accepted_until.max(made_at);
         }
         let is_damaged = backups.checks.damage().is_some();
-        let mut review = Self { ledger, keep, hold, is_damaged, listed };
+        let mut review = Self { catalog, keep, hold, is_damaged, listed };
         let forgotten = expected.on_disk.and_then(|on_disk| review.newer_than(on_disk));
-        review.ledger.inventory.forgotten = review.ledger.inventory.forgotten.or(forgotten);
+        review.catalog.inventory.forgotten = review.catalog.inventory.forgotten.or(forgotten);
         review
     }
 
     /// The backups that the disk has made and no longer knows of. A move, a restore and a failover
     /// begin a new epoch, whose data has made none.
     fn newer_than(&self, on_disk: DiskNote) -> Option<Sighting> {
-        let noted = self.ledger.inventory.disk_note.filter(|noted| noted.epoch == on_disk.epoch)?;
+        let noted =
+            self.catalog.inventory.disk_note.filter(|noted| noted.epoch == on_disk.epoch)?;
         let own = self.own().filter_map(seen);
         let newer = own.filter(|seen| on_disk.at < seen.at && seen.at <= noted.at);
         Sighting::of(newer.map(|seen| (seen.at, seen.snapshot)))
     }
 
-    /// If another node may have made the last backups and none of them is here, each node is taken
-    /// to have a folder of its own.
-    fn is_another_folder(&self, node_id: NodeId) -> bool {
-        let Inventory { present, folder_of, .. } = &self.ledger.inventory;
+    /// If another node may have made the last backups and none of them is here, each node is
+    /// assumed to have its own directory.
+    fn is_another_directory(&self, node_id: NodeId) -> bool {
+        let Inventory { present, directory_of, .. } = &self.catalog.inventory;
         let is_noted = |seen: &Seen| present.iter().any(|noted| noted.snapshot == seen.snapshot);
-        *folder_of != Some(node_id) && !present.is_empty() && !self.seen().iter().any(is_noted)
+        *directory_of != Some(node_id) && !present.is_empty() && !self.seen().iter().any(is_noted)
     }
 
-    /// Records that the repository is the folder of `node_id`. If that is another folder than
-    /// before, the noted snapshots don't count as missing, and older ones are accepted, because
-    /// this node may have made them earlier.
-    fn enter_folder(&mut self, node_id: NodeId) {
-        if self.is_another_folder(node_id) {
-            let Inventory { present, missing, accepted_until, .. } = &mut self.ledger.inventory;
+    /// Records that the repository is the directory of `node_id`. If that is a different directory
+    /// than before, the noted snapshots don't count as missing, and older ones are accepted,
+    /// because this node may have made them earlier.
+    fn enter_directory(&mut self, node_id: NodeId) {
+        if self.is_another_directory(node_id) {
+            let Inventory { present, missing, accepted_until, .. } = &mut self.catalog.inventory;
             let times = present.drain(..).chain(missing.drain(..)).map(|noted| noted.at);
             *accepted_until = times.fold(*accepted_until, Timestamp::max);
         }
-        self.ledger.inventory.folder_of = Some(node_id);
+        self.catalog.inventory.directory_of = Some(node_id);
     }
 
-    /// The tag that the next snapshot needs, if its data may not be the real one. It warns those
-    /// who have no ledger to ask.
+    /// The tag that the next snapshot needs, if its data may not be the real one. It warns anyone
+    /// who restores without the backup catalog.
     pub(crate) fn caveat_tag(&self) -> Option<String> {
         if let Some(Hold::Restored(at)) = self.hold {
             return Some(format!("{RESTORED}={}", at.rfc3339()));
@@ -242,13 +243,13 @@ impl Review {
     /// others, and no others count towards its retention.
     pub(crate) fn own(&self) -> impl Iterator<Item = &Snapshot> {
         self.listed.iter().flatten().filter(|snapshot| {
-            seen(snapshot).is_some_and(|seen| self.ledger.maker_of(&seen) == Maker::ThisCluster)
+            seen(snapshot).is_some_and(|seen| self.catalog.maker_of(&seen) == Maker::ThisCluster)
         })
     }
 
     fn inventory(&self) -> Option<Box<Inventory>> {
         let now = SystemTime::now().into();
-        let found = || Box::new(compare::compare(&self.ledger, &self.seen(), self.keep, now));
+        let found = || Box::new(compare::compare(&self.catalog, &self.seen(), self.keep, now));
         self.listed.is_ok().then(found)
     }
 

@@ -21,7 +21,7 @@ struct Cluster {
 }
 
 #[test]
-fn a_server_that_was_put_back_removes_nothing_until_it_has_accepted_what_it_forgot() {
+fn a_server_that_was_reverted_removes_nothing_until_it_has_accepted_what_it_forgot() {
     let (mut world, mut real) = World::with_backups(2, 2);
     let mut stale = real.clone();
     assert_eq!(world.back_up(&mut real), None);
@@ -35,29 +35,29 @@ fn a_server_that_was_put_back_removes_nothing_until_it_has_accepted_what_it_forg
 
     stale.backups.change_repository(true, world.now());
     assert!(world.back_up(&mut stale).is_some(), "turning backups off and on is no answer");
-    stale.backups.ledger_mut().accept(world.now());
+    stale.backups.catalog_mut().accept(world.now());
     assert_eq!(world.back_up(&mut stale), None);
     assert_eq!(world.snapshots.len(), 2);
 }
 
 #[test]
-fn only_a_disk_that_is_behind_the_ledger_in_the_same_epoch_was_put_back() {
+fn only_a_disk_that_is_behind_the_catalog_in_the_same_epoch_was_reverted() {
     let note = |epoch, second| Some(DiskNote { epoch, at: Timestamp::from_seconds(second) });
     for (case, noted, on_disk, expected) in [
         ("a reboot", note(1, 3), note(1, 3), None),
         ("a lost report", note(1, 2), note(1, 3), None),
         ("an upgrade", None, note(1, 0), None),
         ("a move, a restore or a failover", note(1, 3), note(2, 0), None),
-        ("put back", note(1, 3), note(1, 1), Some(2)),
-        ("put back to before any backup", note(1, 3), note(1, 0), Some(3)),
+        ("reverted", note(1, 3), note(1, 1), Some(2)),
+        ("reverted to before any backup", note(1, 3), note(1, 0), Some(3)),
     ] {
         let (mut world, mut cluster) = World::with_backups(3, 3);
-        cluster.backups.ledger_mut().inventory.disk_note = noted;
+        cluster.backups.catalog_mut().inventory.disk_note = noted;
         cluster.on_disk = on_disk;
         assert_eq!(world.back_up(&mut cluster).is_some(), expected.is_some(), "{case}");
-        let ledger = cluster.backups.ledger_mut();
-        assert_eq!(ledger.inventory.forgotten.map(|found| found.count), expected, "{case}");
-        ledger.accept(world.now());
+        let catalog = cluster.backups.catalog_mut();
+        assert_eq!(catalog.inventory.forgotten.map(|found| found.count), expected, "{case}");
+        catalog.accept(world.now());
         assert_eq!(world.back_up(&mut cluster), None, "{case}");
     }
 }
@@ -78,7 +78,7 @@ fn a_lost_report_raises_no_alarm_however_many_failures_follow() {
 #[test]
 fn neither_an_upgrade_nor_a_longer_retention_raises_an_alarm() {
     let (mut world, mut cluster) = World::with_backups(5, 3);
-    cluster.backups.ledger = None;
+    cluster.backups.catalog = None;
     cluster.backups.last_success.as_mut().unwrap().at = Timestamp::from_seconds(1);
     assert_eq!(World::default().check(&mut cluster.clone()), (1, 0));
     assert_eq!(world.back_up(&mut cluster), None);
@@ -87,11 +87,11 @@ fn neither_an_upgrade_nor_a_longer_retention_raises_an_alarm() {
 }
 
 #[test]
-fn a_volume_moves_between_nodes_with_folders_of_their_own() {
+fn a_volume_moves_between_nodes_with_directories_of_their_own() {
     let (mut world, mut cluster) = World::with_backups(2, 0);
-    let mut other_folder = Vec::new();
+    let mut other_directory = Vec::new();
     for holder in [1, 0, 1] {
-        std::mem::swap(&mut world.snapshots, &mut other_folder);
+        std::mem::swap(&mut world.snapshots, &mut other_directory);
         cluster.holder = holder;
         assert_eq!(world.back_up(&mut cluster), None);
     }
@@ -113,7 +113,7 @@ fn a_drill_and_production_leave_each_others_backups_alone() {
 }
 
 #[test]
-fn a_small_ledger_misses_deleted_snapshots_until_they_are_back_or_given_up() {
+fn a_small_catalog_misses_deleted_snapshots_until_they_are_back_or_given_up() {
     let (mut world, mut cluster) = World::with_backups(200, 0);
     assert!(shoal_model::codec::encode(&cluster.backups).unwrap().len() < 2_500);
     let all = world.snapshots.clone();
@@ -126,7 +126,7 @@ fn a_small_ledger_misses_deleted_snapshots_until_they_are_back_or_given_up() {
     world.snapshots.clear();
     assert!(matches!(world.back_up(&mut cluster), Some(Obstacle::Missing(_))));
     let (late, _) = world.attempt(&mut cluster);
-    cluster.backups.ledger_mut().accept(world.now());
+    cluster.backups.catalog_mut().accept(world.now());
     cluster.backups.succeed(late);
     assert_eq!(world.check(&mut cluster), (0, 0));
 }
@@ -161,7 +161,7 @@ impl World {
         let id = OperationId::from_bits(self.second.into());
         cluster.backups.wanted = Some(id);
         let mut review = self.review(cluster);
-        review.enter_folder(NodeId::from_bits(cluster.holder));
+        review.enter_directory(NodeId::from_bits(cluster.holder));
         let tags =
             Vec::from_iter(review.caveat_tag().into_iter().chain([format!("{BACKUP}={id}")]));
         let mut made =
@@ -186,9 +186,9 @@ impl World {
     /// The numbers of missing and of unknown snapshots.
     fn check(&self, cluster: &mut Cluster) -> (usize, u32) {
         let inventory = self.review(cluster).inventory();
-        let verdict = CheckVerdict { share: Share::after(None, 1), damage: None, inventory };
-        cluster.backups.end_check(OperationId::from_bits(0), Ok(verdict), self.now());
-        let found = &cluster.backups.ledger_mut().inventory;
+        let outcome = CheckOutcome { share: Share::after(None, 1), damage: None, inventory };
+        cluster.backups.end_check(OperationId::from_bits(0), Ok(outcome), self.now());
+        let found = &cluster.backups.catalog_mut().inventory;
         (found.missing.len(), found.unknown.map_or(0, |unknown| unknown.count))
     }
 }

@@ -8,7 +8,7 @@ use crate::local::plan::HostPolicy;
 use crate::nft::{self, Batch, FAMILY_INET, Model, NftError, Session, listing};
 use crate::plan::LinkNames;
 use parking_lot::{Mutex, MutexGuard};
-use shoal_model::error::chain;
+use shoal_model::primitives::error::chain;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Flattens a firewall's chain, with all chains that it leads to, into one list of verdicts for new
-//! connections. Pure.
+//! Flattens a firewall's chain, with all chains that it leads to, into one list of decisions for
+//! new connections. Pure.
 
 use super::expressions::{self, Action, Outcome, Unreadable};
 use super::flows::{Condition, Field, Flows, Ranges, port_span, span};
@@ -8,15 +8,15 @@ use super::tables::{BaseChain, Table};
 use crate::nft::Family;
 use std::collections::BTreeSet;
 
-/// Bounds on the rules that one walk runs, on the verdicts that it lists, and on nested jumps (the
+/// Bounds on the rules that one walk runs, on the decisions that it lists, and on nested jumps (the
 /// kernel allows 16). Connections that a walk has not decided by then count as dropped.
 const RULES_MAX: usize = 50_000;
 const VERDICTS_MAX: usize = 4_096;
 const DEPTH_MAX: usize = 32;
 const SKIPPED_MAX: usize = 256;
 
-/// A firewall chain, flattened into a list of verdicts. Of those that match a connection, the first
-/// counts. The last one matches all connections.
+/// A firewall chain, flattened into a list of decisions. Of those that match a connection, the
+/// first counts. The last one matches all connections.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Decisions {
     /// Connections, and whether they are accepted.
@@ -25,12 +25,12 @@ pub(super) struct Decisions {
     pub(super) path: Vec<String>,
     /// At most [`SKIPPED_MAX`] rules that could not be read, and might drop a connection.
     skipped: Vec<Skipped>,
-    /// At most [`SKIPPED_MAX`] rules that were read, and drop the packet. The verdicts skip those
+    /// At most [`SKIPPED_MAX`] rules that were read, and drop the packet. The decisions skip those
     /// that drop only later packets.
     dropping: Vec<Skipped>,
 }
 
-/// A rule that the verdicts don't follow.
+/// A rule that the decisions don't follow.
 #[derive(Debug, Clone)]
 pub(super) struct Skipped {
     pub(super) chain: String,
@@ -71,7 +71,7 @@ impl Decisions {
         if !is_complete {
             found.verdicts.push((Flows::any(), undecided.is_some() && base.policy_accepts));
         }
-        // Verdicts just before the last that agree with it change nothing.
+        // Decisions just before the last that agree with it change nothing.
         while let [.., (_, before), (_, last)] = found.verdicts[..]
             && before == last
         {
@@ -80,8 +80,8 @@ impl Decisions {
         found
     }
 
-    /// The rules that might drop packets to the port, and that these verdicts don't follow. `later`
-    /// is the result of the same chain for a later packet. A rule may be listed twice.
+    /// The rules that might drop packets to the port, and that these decisions don't follow.
+    /// `later` is the result of the same chain for a later packet. A rule may be listed twice.
     pub(super) fn skipped_at<'a>(&'a self, port: u16, later: &'a Self) -> Vec<&'a Skipped> {
         let drops_first = |rule: &Skipped| {
             let is_same = |other: &Skipped| other.index == rule.index && other.chain == rule.chain;
@@ -126,7 +126,7 @@ impl Decisions {
         self.accepts_some(port) && self.verdicts.iter().any(names_clients)
     }
 
-    /// Whether the port is open to strangers, or a rule opens just this port to certain clients. A
+    /// Whether the port is open to any client, or a rule opens just this port to certain clients. A
     /// rule that opens all ports to a few clients says nothing about this one.
     pub(super) fn opens(&self, port: u16) -> bool {
         let deciding = self.verdicts.iter().find(|(flows, accepted)| {
@@ -152,9 +152,9 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Lists the verdicts of a chain for the connections `live`. `None`: a bound was reached.
+    /// Lists the decisions of a chain for the connections `live`. `None`: a bound was reached.
     ///
-    /// Connections that got a verdict may stay in `live`, since only their first verdict counts.
+    /// Connections that got a decision may stay in `live`, since only their first decision counts.
     /// Those that leave the chain without one must be taken out.
     fn chain(&mut self, name: &str, mut live: Condition, depth: usize) -> Option<()> {
         if depth > DEPTH_MAX {
@@ -201,7 +201,7 @@ impl Walk<'_> {
     }
 
     /// Notes an unreadable rule if it might drop one of the connections `live`. `assumed` is what
-    /// the verdicts take the rule to do.
+    /// the decisions take the rule to do.
     fn note_skipped(
         &mut self,
         chain: &str,
@@ -295,7 +295,7 @@ impl Walk<'_> {
         let verdicts = &mut self.found.verdicts;
         for flows in connections.parts() {
             let is_complete = verdicts.last().is_some_and(|(last, _)| *last == Flows::any());
-            // Verdicts without any unicast destination are left out. Firewalls accept multicast to
+            // Decisions without any unicast destination are left out. Firewalls accept multicast to
             // some ports, which does not open those ports at the machine's addresses.
             if !is_complete && flows.get(Field::Destination).overlaps(unicast) {
                 verdicts.push((flows.clone(), accepted));

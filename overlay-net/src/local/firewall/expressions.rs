@@ -12,7 +12,7 @@ use super::tables::{ForeignRule, Table};
 use crate::nft::attributes;
 use crate::nft::listing::{field, number, text};
 
-/// The verdict register, and four of 16 bytes.
+/// The `verdict` register, and four of 16 bytes.
 const REGISTER_BYTES: usize = 80;
 /// The flag that inverts a lookup, or makes a limit match what is over it.
 const INVERTED: u32 = 1;
@@ -30,7 +30,7 @@ pub(super) enum Action {
 /// What a rule does.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    /// The connections and their action. A map of verdicts gives several results, of which the
+    /// The connections and their action. A `verdict` map gives several results, of which the
     /// first counts.
     pub(super) results: Vec<(Condition, Action)>,
     /// Set if the rule has an expression that is not understood, and `results` is then empty. It is
@@ -55,8 +55,8 @@ pub(super) fn run(table: &Table, rule: &ForeignRule, packet: &Packet) -> Outcome
     Outcome { results: run_with(table, rule, packet, |_| true).results, ..certain }
 }
 
-/// The verdicts assume that a packet has no mark, and exceeds no limit. If the expression relies on
-/// that, this names it for the user.
+/// The flattened decisions assume that a packet has no mark, and exceeds no limit. If the
+/// expression relies on that, this names it for the user.
 fn assumption(expression: &[u8]) -> Option<&'static str> {
     const KEY_MARK: u32 = 3;
     let data = field(expression, &[2]);
@@ -71,7 +71,7 @@ fn assumption(expression: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// Whether the expression leaves the verdict to a program.
+/// Whether the expression leaves the decision to a userspace program.
 fn is_queue(expression: &[u8]) -> bool {
     match text(field(expression, &[1])).as_str() {
         "queue" => true,
@@ -202,7 +202,7 @@ impl Machine<'_> {
         }
         let actions: Vec<Action> = match self.table.sets.get(&text(field(data, &[1]))) {
             Some(elements) => elements.iter().filter_map(|one| action(&one.verdict)).collect(),
-            // A verdict map that is too large to be read is assumed to be a block list.
+            // A `verdict` map that is too large to be read is assumed to be a block list.
             None => vec![Action::Drop],
         };
         self.results = actions.into_iter().map(|action| (self.condition.clone(), action)).collect();
@@ -248,7 +248,7 @@ impl Machine<'_> {
             Some((self.condition.and(condition), action(&element.verdict)?))
         });
         self.results = verdicts.collect();
-        // A lookup in a map whose values are not verdicts counts as not understood.
+        // A lookup in a map whose values are not of type `verdict` counts as not understood.
         (!self.results.is_empty()).then_some(())
     }
 
@@ -287,7 +287,7 @@ const fn offset(register: u32) -> usize {
     if register < 8 { register as usize * 16 } else { (register as usize - 4) * 4 }
 }
 
-/// Decodes an nftables verdict. Returns `None` for `continue` and `queue`.
+/// Decodes an nftables `verdict`. Returns `None` for `continue` and `queue`.
 fn action(verdict: &[u8]) -> Option<Action> {
     let chain = || text(field(verdict, &[2]));
     match i32::from_be_bytes(field(verdict, &[1]).try_into().ok()?) {

@@ -1,4 +1,4 @@
-//! The gate: a table of ours that gives a connection to a published port the verdict that the
+//! The gate: a table of ours that gives a connection to a published port the decision that the
 //! firewall's input chains would give it. Pure.
 //!
 //! It does not depend on what is published, so a new port is never open before the gate knows of

@@ -98,7 +98,7 @@ impl FilterTable {
                 // An `ERROR` entry heads the next chain or ends the table, so the current chain
                 // ends here.
                 (b"ERROR", _) => continue,
-                // A verdict that is not negative is the offset of a chain.
+                // A `verdict` that is not negative is the offset of a chain.
                 (b"", Some(chain)) if chain.cast_signed() >= 0 => pending.push(chain as usize),
                 _ => {}
             }

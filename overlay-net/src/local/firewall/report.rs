@@ -7,7 +7,7 @@ use super::program::{ChainName, Program, spell};
 use super::tables::{self, BaseChain, Hook, Table};
 use crate::Transport;
 use crate::nft::{Family, NftError};
-use shoal_model::ingress_check::PortAccess;
+use shoal_model::route::reachability::PortAccess;
 use shoal_model::spec::PortConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

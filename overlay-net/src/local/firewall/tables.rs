@@ -48,7 +48,7 @@ pub(super) struct ForeignRule {
 pub(super) struct SetElement {
     pub(super) first: Vec<u8>,
     pub(super) last: Vec<u8>,
-    /// In a map of verdicts, the verdict's attributes.
+    /// In a `verdict` map, the attributes of the element's value.
     pub(super) verdict: Vec<u8>,
 }
 

@@ -34,8 +34,8 @@ const HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
 const HANDSHAKES_PER_PERIOD: usize = 25;
 /// Bytes that WireGuard adds to a packet.
 const DATA_OVERHEAD: usize = 32;
-/// Room for any non-data message.
-const MESSAGE_ROOM: usize = 256;
+/// Buffer space for any non-data message.
+const MESSAGE_SPACE: usize = 256;
 /// Bytes that one read from a socket or the TUN device may give.
 const BATCH_BYTES_MAX: usize = 65_536 + VNET_BYTES;
 const DATA_MESSAGE: u8 = 4;
@@ -372,8 +372,8 @@ impl Engine {
         let tun = &self.tun;
         let drops = &mut self.drops;
         let emit = &mut |packet: &[u8]| deliver(tun, drops, packet);
-        let room = self.merger.slot(datagram.len(), emit);
-        let opened = tunnel.tunn.decapsulate(Some(from.ip()), datagram, room);
+        let space = self.merger.slot(datagram.len(), emit);
+        let opened = tunnel.tunn.decapsulate(Some(from.ip()), datagram, space);
         let (bytes, source) = match opened {
             TunnResult::WriteToTunnelV4(packet, source) => (packet.len(), source.into()),
             TunnResult::WriteToTunnelV6(packet, source) => (packet.len(), source.into()),
@@ -402,7 +402,7 @@ impl Engine {
     /// Handles any message other than data.
     fn handshake(&mut self, place: std::ops::Range<usize>, from: SocketAddr) {
         let datagram = &self.from_udp[place];
-        let mut cookie = [0; MESSAGE_ROOM];
+        let mut cookie = [0; MESSAGE_SPACE];
         let limiter = &self.own.limiter;
         let parsed = match limiter.verify_packet(Some(from.ip()), datagram, &mut cookie) {
             Ok(parsed) => parsed,
@@ -582,9 +582,9 @@ impl Outbound<'_> {
             return self.drops.count(DropReason::NoEndpoint);
         };
         let to = Destination { group: self.group, endpoint };
-        let room = (packet.len() + DATA_OVERHEAD).max(MESSAGE_ROOM);
+        let space = (packet.len() + DATA_OVERHEAD).max(MESSAGE_SPACE);
         let mut sender = Sender { udp: self.udp, peers: self.peers, drops: self.drops };
-        let slot = self.train.slot(to, room, &mut |load| sender.send(load));
+        let slot = self.train.slot(to, space, &mut |load| sender.send(load));
         let Some((tunnel, _)) = sender.peers.active(self.group) else {
             return self.drops.count(DropReason::NoPeer);
         };

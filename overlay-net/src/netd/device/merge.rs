@@ -6,7 +6,7 @@ use super::packet::{ACK, HEADER_BYTES_MAX, Layout, PSH, Transport, VNET_BYTES, V
 const BASE: usize = 16;
 /// Longest IP packet in bytes.
 const PACKET_BYTES_MAX: usize = 65_535;
-/// Room after the packet for a datagram that has not been examined yet.
+/// Buffer space after the packet for a datagram that has not been examined yet.
 const SLACK_BYTES: usize = PACKET_BYTES_MAX + 1;
 
 /// The flow whose segments are being merged, with what its next segment must match.
@@ -20,7 +20,7 @@ struct Flow {
 }
 
 /// Collects segments of one flow. The next packet is decrypted right behind the last payload, with
-/// its header over the end of that payload, which is put back when the header has been looked at:
+/// its header over the end of that payload, which is restored once the header has been examined:
 /// no payload is ever copied.
 #[derive(Debug)]
 pub(super) struct Merger {

@@ -511,15 +511,15 @@ mod tests {
         peers.update(PeerUpdate { set, ..PeerUpdate::default() }, &ours, now);
         let number = peers.with_key(their_next.public.as_bytes()).unwrap();
         let mut remote = Tunn::new(their_next.secret, ours.public, None, None, 0, None);
-        let room = &mut [0; 256];
-        let initiation = sent(remote.format_handshake_initiation(room, true));
+        let space = &mut [0; 256];
+        let initiation = sent(remote.format_handshake_initiation(space, true));
         let response =
-            sent(peers.tunnel(number).unwrap().tunn.decapsulate(None, &initiation, room));
+            sent(peers.tunnel(number).unwrap().tunn.decapsulate(None, &initiation, space));
 
         peers.set_own(&our_next, now);
 
-        let data = sent(remote.decapsulate(None, &response, room));
-        let received = peers.tunnel(number).unwrap().tunn.decapsulate(None, &data, room);
+        let data = sent(remote.decapsulate(None, &response, space));
+        let received = peers.tunnel(number).unwrap().tunn.decapsulate(None, &data, space);
         assert!(matches!(received, TunnResult::Done), "{received:?}");
         peers.end_retired(now + RETIRED_MAX * 2);
         assert!(peers.tunnel(number).is_none());

@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 const TRAIN_BYTES_MAX: usize = 65_507;
 /// Maximum number of datagrams of one call that every kernel with UDP segmentation takes.
 const DATAGRAMS_MAX: usize = 64;
-/// Room for one more datagram, holding any non-data message.
-const SLACK_BYTES: usize = PACKET_ROOM;
-const PACKET_ROOM: usize = 65_535 + 64;
+/// Buffer space for one more datagram, holding any non-data message.
+const SLACK_BYTES: usize = PACKET_SPACE;
+const PACKET_SPACE: usize = 65_535 + 64;
 
 /// Where datagrams go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -157,7 +157,7 @@ impl UdpEnd {
                 Ok(_) => return Ok(()),
                 Err(Errno::EAGAIN | Errno::ENOBUFS) if !waited => {
                     waited = true;
-                    self.wait_for_room()?;
+                    self.wait_for_space()?;
                 }
                 Err(Errno::EINTR) => {}
                 Err(errno) => return Err(errno),
@@ -165,7 +165,7 @@ impl UdpEnd {
         }
     }
 
-    fn wait_for_room(&self) -> nix::Result<()> {
+    fn wait_for_space(&self) -> nix::Result<()> {
         use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
         let mut wanted = [PollFd::new(self.fd.as_fd(), PollFlags::POLLOUT)];
         let wait_max = PollTimeout::try_from(SEND_WAIT_MAX).unwrap_or(PollTimeout::ZERO);

@@ -1,12 +1,12 @@
-//! The bytes that running netds speak. The greeting never changes; the rest only with a new
-//! `PROTOCOL_VERSION`.
+//! The wire format that running netd processes expect. The greeting never changes, and the rest
+//! changes only with a new `PROTOCOL_VERSION`.
 
 use super::*;
 use crate::dns::{
     Addresses, DnsChange, DnsKey, DnsMember, DnsNames, DnsNetwork, DnsOptions, DnsService,
     NameOwner,
 };
-use shoal_model::netstate::EndpointId;
+use shoal_model::messages::netstate::EndpointId;
 use shoal_model::network::Subnets;
 use shoal_model::spec::Protocol;
 use std::fmt::Debug;

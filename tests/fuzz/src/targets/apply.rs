@@ -2,9 +2,9 @@
 //! of most kinds.
 
 use super::target::{Target, hex_lines, joined, parts};
+use shoal_model::cluster::level::FEATURE_LEVEL;
 use shoal_model::codec::{decode, encode};
-use shoal_model::command::{Command, Object, Outcome, StoreAction};
-use shoal_model::level::FEATURE_LEVEL;
+use shoal_model::store::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::{NodeId, Task, TaskId, TaskState, Timestamp, VolumeId, testing};
 use shoal_store::snapshot::{self, Importer};
 use shoal_store::{State, check_invariants};

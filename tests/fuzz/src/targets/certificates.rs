@@ -61,7 +61,7 @@ fn identity(certificate: &[u8], root: &[u8], key: &[u8]) {
     assert!(identity.issued_at() <= identity.not_after());
 }
 
-/// An authority that a user brings is refused, or works.
+/// A CA that a user supplies is either rejected or works.
 fn authority(certificate: &str, key: &str) {
     drop(import::authority(certificate, "", NOW));
     if let Ok(root) = import::authority(certificate, key, NOW)

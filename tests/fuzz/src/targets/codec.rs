@@ -3,7 +3,9 @@
 use super::target::{Target, hex_lines};
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_model::codec::{decode, encode};
-use shoal_model::{command, control, images, netstate, reach, rpc, session};
+use shoal_model::messages::{images, netstate, session, task_access};
+use shoal_model::store::command;
+use shoal_model::{control, rpc};
 use std::fmt::Debug;
 
 pub(super) const TARGET: Target = Target { name: "codec", run, seeds, words: "\0 \x01 \x02" };
@@ -37,7 +39,7 @@ const TYPES: &[fn(&[u8]) -> bool] = &[
     round_trip::<netstate::NetFeedMessage>,
     round_trip::<netstate::NetFeedRequest>,
     round_trip::<netstate::NetState>,
-    round_trip::<reach::ReachRequest>,
+    round_trip::<task_access::ReachRequest>,
     round_trip::<rpc::RpcError>,
     round_trip::<session::ManagerMessage>,
     round_trip::<session::NodeMessage>,
@@ -46,26 +48,26 @@ const TYPES: &[fn(&[u8]) -> bool] = &[
     round_trip::<shoal_model::volume::feed::VolumeReport>,
     round_trip::<shoal_model::volume::feed::BackupQuery>,
     round_trip::<shoal_model::volume::feed::ListedBackup>,
-    round_trip::<Vec<(shoal_model::TaskId, shoal_model::automation::TaskLoad)>>,
-    round_trip::<shoal_model::automation::TaskLoad>,
+    round_trip::<Vec<(shoal_model::TaskId, shoal_model::service::automation::TaskLoad)>>,
+    round_trip::<shoal_model::service::automation::TaskLoad>,
     round_trip::<control::RaftRejoinRequest>,
     round_trip::<shoal_model::access::port::CheckAccessPort>,
     round_trip::<shoal_model::access::port::PortCheck>,
-    round_trip::<shoal_model::alert::Outbox>,
-    round_trip::<shoal_model::floating::FloatingOrders>,
-    round_trip::<shoal_model::floating::FloatingReport>,
-    round_trip::<shoal_model::ingress_check::IngressCheck>,
-    round_trip::<shoal_model::ingress_check::ProxyCheck>,
-    round_trip::<shoal_model::stack_images::StackLeftovers>,
+    round_trip::<shoal_model::monitoring::alert::Outbox>,
+    round_trip::<shoal_model::ingress::floating_ip::FloatingOrders>,
+    round_trip::<shoal_model::ingress::floating_ip::FloatingReport>,
+    round_trip::<shoal_model::route::reachability::IngressCheck>,
+    round_trip::<shoal_model::route::reachability::ProxyCheck>,
+    round_trip::<shoal_model::image::stack_images::StackLeftovers>,
     round_trip::<shoal_model::volume::feed::VolumeReports>,
     round_trip::<shoal_model::volume::restore::FileQuery>,
     round_trip::<shoal_model::volume::restore::FilePart>,
-    round_trip::<shoal_model::clones::AdmitMachine>,
-    round_trip::<shoal_model::clones::Admission>,
-    round_trip::<shoal_model::project_files::Written>,
-    round_trip::<shoal_model::readings::MemoryReading>,
-    round_trip::<shoal_model::relocation::Relocation>,
-    round_trip::<shoal_model::relocation::Whereabouts>,
+    round_trip::<shoal_model::cluster::clones::AdmitMachine>,
+    round_trip::<shoal_model::cluster::clones::Admission>,
+    round_trip::<shoal_model::storage::uploaded_mount::Written>,
+    round_trip::<shoal_model::monitoring::readings::MemoryReading>,
+    round_trip::<shoal_model::messages::relocation::Relocation>,
+    round_trip::<shoal_model::messages::relocation::Whereabouts>,
     round_trip::<session::ProlongLease>,
     round_trip::<session::LeaseProlonged>,
 ];

@@ -2,7 +2,7 @@
 //! server outside.
 
 use super::target::{Target, first_parts, joined};
-use shoal_model::netstate::EndpointId;
+use shoal_model::messages::netstate::EndpointId;
 use shoal_model::network::Subnets;
 use shoal_model::{NetworkId, ServiceId, TaskId};
 use shoal_overlay_net::dns::{

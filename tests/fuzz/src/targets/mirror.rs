@@ -46,19 +46,19 @@ impl Read for Recorder<'_> {
     }
 }
 
-/// A temporary folder, in memory if possible. A complete pass of the mirror syncs its file system,
-/// which must not be the machine's disk.
+/// A temporary directory, in memory if possible. A complete pass of the mirror syncs its file
+/// system, which must not be the machine's disk.
 fn scratch() -> tempfile::TempDir {
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
-    dir.expect("a temporary folder")
+    dir.expect("a temporary directory")
 }
 
-/// Checks that the input changes nothing in the folder `outside`, a sibling of the destination,
+/// Checks that the input changes nothing in the directory `outside`, a sibling of the destination,
 /// although the destination already has links to it.
 fn run(input: &[u8]) {
     let scratch = scratch();
     let [outside, root] = ["outside", "root"].map(|name| scratch.path().join(name));
-    fs::create_dir(&outside).expect("a folder");
+    fs::create_dir(&outside).expect("a directory");
     fs::write(outside.join("canary"), "alive").expect("a file");
     fill(&root, b"old");
     symlink(&outside, root.join("host")).expect("a link");
@@ -74,7 +74,7 @@ fn run(input: &[u8]) {
 }
 
 fn fill(root: &Path, content: &[u8]) {
-    fs::create_dir_all(root.join("dir")).expect("a folder");
+    fs::create_dir_all(root.join("dir")).expect("a directory");
     let file = fs::File::create(root.join("dir/file")).expect("a file");
     file.write_all_at(content, 1 << 20).expect("room");
     fs::write(root.join("same"), "same").expect("a file");
@@ -88,7 +88,7 @@ fn seeds() -> Vec<Vec<u8>> {
     let [from, to] = ["from", "to"].map(|name| scratch.path().join(name));
     fill(&from, b"new");
     fill(&to, b"old");
-    fs::create_dir(from.join("host")).expect("a folder");
+    fs::create_dir(from.join("host")).expect("a directory");
     fs::write(from.join("host/canary"), "dead").expect("a file");
     let (near, far) = UnixStream::pair().expect("sockets");
     let limits = Limits::default();

@@ -80,12 +80,12 @@ fn summary(entries: &[(Entry, Vec<u8>)]) -> Vec<(String, &[u8])> {
     entries.iter().map(|(entry, data)| (line(entry), &data[..])).collect()
 }
 
-/// Unpacks beside the folder `outside`, which an archive could reach as `../outside`, or by the
+/// Unpacks beside the directory `outside`, which an archive could reach as `../outside`, or by the
 /// absolute link `host`.
 fn stays_inside(archive: &[u8]) {
-    let scratch = tempfile::tempdir().expect("a temporary folder");
+    let scratch = tempfile::tempdir().expect("a temporary directory");
     let [outside, layer, copy] = ["outside", "layer", "copy"].map(|name| scratch.path().join(name));
-    [&outside, &layer, &copy].iter().for_each(|dir| std::fs::create_dir(dir).expect("a folder"));
+    [&outside, &layer, &copy].iter().for_each(|dir| std::fs::create_dir(dir).expect("mkdir"));
     std::fs::write(outside.join("canary"), "alive").expect("a file");
     let watched = [scratch.path(), &outside, &outside.join("canary")];
     let before = watched.map(fingerprint);
@@ -93,7 +93,7 @@ fn stays_inside(archive: &[u8]) {
     let host = link("host", Kind::Symlink, outside.as_os_str().as_bytes());
     let archive = [&written(&[host]), archive].concat();
     drop(unpack(&mut TarReader::new(&archive[..]), &layer, &LIMITS));
-    let root = Root::open(&copy).expect("a folder");
+    let root = Root::open(&copy).expect("a directory");
     let clash = [Clash::Refuse, Clash::Replace, Clash::KeepLinks][archive.len() % 3];
     let mut extractor = Extractor::new(&root, Path::new("/"), clash);
     for (entry, data) in read(&archive) {

@@ -37,14 +37,14 @@ pub(super) fn joined(parts: &[impl AsRef<[u8]>]) -> Vec<u8> {
     parts.iter().map(AsRef::as_ref).collect::<Vec<_>>().join(SEPARATOR)
 }
 
-/// The contents of the files below a folder of the repository whose names end with `suffix`,
+/// The contents of the files below a directory of the repository whose names end with `suffix`,
 /// ordered by path.
-pub(super) fn files(folder: &str, suffix: &str) -> Vec<String> {
+pub(super) fn files(directory: &str, suffix: &str) -> Vec<String> {
     // Two packages at different depths compile this file, so the repository's root has to be
     // searched for.
     let mut above = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
     let root = above.find(|dir| dir.join("rust-toolchain.toml").exists()).expect("the repository");
-    let mut waiting = vec![root.join(folder)];
+    let mut waiting = vec![root.join(directory)];
     let mut found = Vec::<PathBuf>::new();
     while let Some(path) = waiting.pop() {
         match std::fs::read_dir(&path) {
@@ -52,20 +52,20 @@ pub(super) fn files(folder: &str, suffix: &str) -> Vec<String> {
             Err(_) => found.extend(path.to_string_lossy().ends_with(suffix).then_some(path)),
         }
     }
-    assert!(!found.is_empty(), "no file in `{folder}` ends with `{suffix}`");
+    assert!(!found.is_empty(), "no file in `{directory}` ends with `{suffix}`");
     found.sort();
     found.iter().map(|path| std::fs::read_to_string(path).expect("a text file")).collect()
 }
 
 /// The last word of each line of such files, read as hexadecimal digits. Comments start with `#`.
-pub(super) fn hex_lines(folder: &str, suffix: &str) -> Vec<Vec<u8>> {
-    let text = files(folder, suffix).concat();
+pub(super) fn hex_lines(directory: &str, suffix: &str) -> Vec<Vec<u8>> {
+    let text = files(directory, suffix).concat();
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let words = lines.filter_map(|line| line.split(' ').next_back());
     words.map(|word| hex::decode(word).expect("hexadecimal digits")).collect()
 }
 
-/// A text that changes whenever the file or folder does. It includes owner and content, because
+/// A text that changes whenever the file or directory does. It includes owner and content, because
 /// file times are too coarse to show every change.
 pub(super) fn fingerprint(path: &Path) -> String {
     let meta = std::fs::symlink_metadata(path).expect("the input removed a file outside");

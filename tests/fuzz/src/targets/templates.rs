@@ -2,7 +2,7 @@
 //! the label `a`.
 
 use super::target::{Target, first_parts, joined};
-use shoal_model::template::{self, FileField};
+use shoal_model::service::template::{self, FileField};
 use shoal_model::{NodeId, ServiceId, ServiceSpec, TaskId, testing};
 
 pub(super) const TARGET: Target = Target {

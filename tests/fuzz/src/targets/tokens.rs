@@ -1,11 +1,12 @@
-//! The tokens that strangers bring to the access port, and the keys that a provider publishes.
+//! The tokens that unauthenticated clients send to the access port, and the keys that a provider
+//! publishes.
 
 use super::target::Target;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use shoal_model::Timestamp;
-use shoal_model::id::ProviderId;
+use shoal_model::primitives::id::ProviderId;
 use shoal_oidc::{Expected, KeySet, Recipient, claimed_issuer, verify};
 
 pub(super) const TARGET: Target = Target {

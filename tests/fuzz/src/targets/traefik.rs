@@ -2,7 +2,7 @@
 //! each line.
 
 use super::target::{Target, joined, parts};
-use shoal_model::traefik::TraefikSettings;
+use shoal_model::route::traefik::TraefikSettings;
 use shoal_model::{Labels, ServiceId, ServiceSpec};
 use shoal_traefik::{Definitions, Input, translate};
 

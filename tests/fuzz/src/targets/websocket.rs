@@ -1,4 +1,4 @@
-//! Web sockets. An input is what a client sends, and its parts arrive in separate reads.
+//! WebSockets. An input is what a client sends, and its parts arrive in separate reads.
 
 use super::target::{Target, joined, parts};
 use shoal_model::codec::{decode, encode};

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What the scenes about BuildKit's door share. Each defines `build`, and calls the parts that its client can play.
+# What the test scripts about the BuildKit API share. Each defines `build`, and calls the parts that its client can play.
 steps() { printf '%s\n' 'FROM busybox AS first' "$@" >Dockerfile; }
 within() { docker run --rm built sh -ec "$1"; }
 temporary=$(docker info -f '{{.DockerRootDir}}')/build/tmp

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Clients from 23 on leave BuildKit to buildx, so this scene takes Debian's.
-# xtask skips the scene where that is another version.
+# Clients from 23 on leave BuildKit to buildx, so this test script takes Debian's.
+# xtask skips the test script where that is another version.
 has ' 20.10.' /usr/bin/docker --version
 . "${scenes:?}/building.sh"
 export DOCKER_BUILDKIT=1

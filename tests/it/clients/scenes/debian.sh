@@ -29,7 +29,7 @@ serves() {
     docker run -d --name server "$1" >/dev/null
     # shellcheck disable=SC2034 # A command that is given to `eval` reads it.
     ip=$(address server)
-    soon prints "$2" eval "$3" || { docker logs server >&2; false; }
+    (soon prints "$2" eval "$3") || { docker logs server >&2; false; }
     docker rm -fv server >/dev/null
 }
 

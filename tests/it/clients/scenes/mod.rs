@@ -1,10 +1,10 @@
-//! A day with one engine, as people type it: the scripts in this folder, each on a host of its own.
+//! Everyday commands against one engine. Each script in this directory runs on a host of its own.
 
 use crate::harness::{docker_program, shoal_program, with_hosts};
 use std::os::unix::fs::symlink;
 use std::process::Stdio;
 
-/// Ends a scene that hangs.
+/// Ends a test script that hangs.
 const SCENE_SECONDS_MAX: &str = "900";
 
 #[test]
@@ -44,7 +44,7 @@ fn root_applications_are_built_from_dockerfiles() {
 }
 
 #[test]
-fn root_a_session_lends_agents_and_contexts_and_takes_outputs() {
+fn root_a_session_provides_agents_and_contexts_and_takes_outputs() {
     play("build_session");
 }
 
@@ -130,7 +130,7 @@ fn play(scene: &str) {
         }
         let socket = format!("unix://{}", host.socket().display());
         let script = r#". "$0/../../harness/scene.sh"; PATH=$2/bin:$PATH; mkdir "$2/scene"; cd "$2/scene"; . "$0/$1.sh""#;
-        // A file, since what a failed scene leaves running would keep a pipe open.
+        // A file, since what a failed test script leaves running would keep a pipe open.
         let log = test.dir().join("scene.log");
         let mut command = host.command(["timeout", SCENE_SECONDS_MAX, "bash", "-c", script]);
         command

@@ -88,7 +88,8 @@ impl Filter {
         self.elements.get(name).into_iter().flatten()
     }
 
-    /// Keys of a verdict map with the addresses that its chains lead to, following nested chains.
+    /// Keys of an nftables `verdict` map with the addresses that its chains lead to, following
+    /// nested chains.
     fn backends(&self, map: &str) -> BTreeMap<String, BTreeSet<IpAddr>> {
         let pairs = self.elements(map).map(|element| {
             let mut found = BTreeSet::new();
@@ -98,7 +99,7 @@ impl Filter {
         pairs.collect()
     }
 
-    /// The virtual addresses of IPv4 or IPv6, with their backends in the shared maps and in their
+    /// The virtual IPs of IPv4 or IPv6, with their backends in the shared maps and in their
     /// own chains.
     fn virtual_addresses(&self, version: u8) -> BTreeMap<String, BTreeSet<IpAddr>> {
         let mut found = self.backends(&format!("vip{version}"));
@@ -111,7 +112,7 @@ impl Filter {
                 found.entry(address).or_default().extend(backend);
             }
         }
-        // The dedicated chain of a virtual address serves both IP families, so the backends of the
+        // The dedicated chain of a virtual IP serves both IP families, so the backends of the
         // other family are dropped.
         for backends in found.values_mut() {
             backends.retain(|backend| backend.is_ipv4() == (version == 4));
@@ -201,7 +202,7 @@ fn virtual_addresses(store: &Store, node: &str, filter: &Filter, differences: &m
             }
         }
     }
-    compare_backends("virtual address", found, wanted, differences);
+    compare_backends("virtual IP", found, wanted, differences);
 }
 
 /// The addresses of a service's tasks in rotation in a network.

@@ -51,7 +51,7 @@ pub(super) struct Service {
     pub(super) round_robin: bool,
     /// Its networks in the order of its specification, by id.
     pub(super) networks: Vec<String>,
-    /// Virtual addresses by network.
+    /// Virtual IPs by network.
     pub(super) vips: BTreeMap<String, BTreeSet<IpAddr>>,
     /// Protocol and number of the ports that every node publishes.
     pub(super) ports: BTreeSet<(String, u16)>,

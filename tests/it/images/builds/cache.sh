@@ -64,7 +64,7 @@ cache_in_a_directory() {
     for blob in $(find ../cache/blobs -size +2M); do echo lie >"$blob"; done
     forget; is 1 ran --cache-from type=local,src=../cache; has '[Warning] content has the digest' cat ../said
 
-    # An export mends a damaged blob, and follows no link.
+    # An export repairs a damaged blob, and follows no link.
     save() { build --cache-to type=local,dest=../cache; }
     save; large=$(find ../cache/blobs -size +2900k -size -3000k); echo lie >"$large"
     echo mine >../victim; ln -sf ../victim ../cache/oci-layout

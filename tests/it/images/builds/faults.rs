@@ -73,7 +73,7 @@ mod ci {
     }
 
     #[test]
-    fn root_a_full_disk_fails_a_build_clearly_until_there_is_room() {
+    fn root_a_full_disk_fails_a_build_clearly_until_there_is_space() {
         starved("size", "used", "k", 700);
     }
 

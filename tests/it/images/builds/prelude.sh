@@ -1,5 +1,5 @@
 # shellcheck shell=dash
-# What the scripts in this folder share.
+# What the scripts in this directory share.
 # * `steps LINE…` writes a Dockerfile on busybox, and `build FLAGS…` builds it as `built`.
 # * `within 'SCRIPT'` runs a script in that image, and `ran FLAGS…` counts the containers of a build.
 mkdir -p context; cd context || exit; umask 022

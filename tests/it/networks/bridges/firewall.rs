@@ -4,8 +4,8 @@
 use super::{crash, on_host, play};
 use crate::harness::{script, with_hosts};
 
-/// The kernel is the judge: the same port numbers are published at one address, and served by the
-/// host at another.
+/// The kernel's own behaviour is the reference: the same port numbers are published at one address,
+/// and served by the host at another.
 #[test]
 fn root_a_published_port_is_open_to_the_clients_that_reach_a_program_of_the_host() {
     play(script!("firewall.sh", "open_like_the_host"));

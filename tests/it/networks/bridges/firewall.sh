@@ -95,7 +95,7 @@ unreadable_rule() {
     has "$named" docker info; has '`-m iprange`' docker info; has '(8000/tcp)' docker info
     shoal doctor >said || true; has "$named" cat said
     has iprange sh -c "$(sed -n 's/.*(see `\([^`]*\)`).*/\1/p' said)"
-    # The way out that the warning names.
+    # The fix that the warning suggests.
     iptables -D INPUT 5; iptables -t mangle -A PREROUTING -p tcp --dport 8000 $range -j DROP
     quiet; silent wan 192.0.2.1:8000; iptables -t mangle -F
 

@@ -15,7 +15,7 @@ address_ranges() {
     refused 'network nope not found' inside true --network nope; refused 'not found' docker network connect nope one
     refused 'Pool overlaps' docker network create --subnet 10.5.0.0/16 other
     refused 'is not a bridge' docker network create -o com.docker.network.bridge.name=eth0 other
-    # The next holder of an address answers at once, whatever its hardware address.
+    # The next owner of an address answers at once, whatever its hardware address.
     for mac in '' '' --mac-address=02:00:00:00:00:07 ''; do
         serve next --network net --ip 10.5.0.7 $mac; is next get one 10.5.0.7 3; docker rm -f next
     done

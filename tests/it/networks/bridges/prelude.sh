@@ -1,5 +1,5 @@
 # shellcheck shell=dash
-# What the scripts in this folder share.
+# What the scripts in this directory share.
 # Beside the functions of harness/on_host.sh:
 # * `serve NAME FLAGS…` starts a web server. It answers `/` with its name and `/cgi-bin/who` with the client's address.
 # * `get FROM URL` asks from a container's namespace, or from `host`. `silent FROM URL`: that fails.

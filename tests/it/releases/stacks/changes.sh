@@ -15,7 +15,7 @@ gated() {
 scaled() {
     service web -d -e V=1 --update-monitor 100ms --update-parallelism 0 busybox sleep 1000
     shoal svc scale -d web=2
-    refused 'scaling makes no version' shoal svc rollback web
+    refused 'scaling does not create a version' shoal svc rollback web
     shoal svc update --env-add V=2 web
     shoal svc scale -d web=3
     has '2 → 1' shoal svc rollback --plan web

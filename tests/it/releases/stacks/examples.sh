@@ -1,5 +1,5 @@
 # shellcheck shell=dash
-# Deploys each file of examples/stacks on three nodes, uses it, updates it, and removes it. $examples is that folder's parent.
+# Deploys each file of examples/stacks on three nodes, uses it, updates it, and removes it. $examples is that directory's parent.
 CLIENT=$0 sh "${examples:?}/compose/images.sh" nginx redis postgres registry php prometheus haproxy mosquitto >/dev/null
 export PASSWORD=first no_proxy='*'
 program=$0

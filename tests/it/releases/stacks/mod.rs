@@ -25,8 +25,8 @@ fn root_secret_stays_in_the_memory_of_its_node_and_outlives_the_daemon() {
         let leaks = "test -d \"$0/pg/hosts/worker1/data\" && ! find \"$0\" -xdev -type f -exec grep -lE 'hunter2|aHVudGVyMg' {} + | grep . >&2";
         worker.run(["sh", "-c", leaks, test.dir().to_str().unwrap()]).await.unwrap();
 
-        // The worker's daemon replaces a killed container by itself, although it has not heard from
-        // a manager since it started.
+        // The worker's daemon replaces a killed container automatically, although it has not heard
+        // from a manager since it started.
         let options = DaemonOptions { args: Vec::new() };
         test.cluster_mut().host_mut("manager1").unwrap().kill_daemon().await.unwrap();
         let worker = test.cluster_mut().host_mut("worker1").unwrap();

@@ -14,7 +14,7 @@ new_versions() {
     echo two | shoal secret update pw -
     soon is completed state
     is 'web.1 two' within web cat /pw
-    # The bad version fails while it is watched, however late it gets a processor.
+    # The bad version fails while it is watched, however late it gets CPU time.
     shoal svc update -d --update-monitor 10m --rollback-monitor 1s web
     echo bad | shoal secret update pw -
     soon is rollback_completed state

@@ -92,8 +92,8 @@ impl Layout {
         };
         let route = |guard| Some(Route { port: 82, guard });
         let services = vec![
-            // A database that is published for its own machines only, and a stranger on the same
-            // node and on another.
+            // A database that is published for its own machines only, and an unrelated container on
+            // the same node and on another.
             service(0, &[0], tcp(5432, vec![LOOPBACK]), None),
             service(0, &[1], tcp(8001, Vec::new()), route(Guard::BasicAuth)),
             service(1, &[], tcp(8002, Vec::new()), None),

@@ -80,20 +80,20 @@ async fn compare(test: &TestCluster, layout: &Layout) {
     // This also waits until every node has applied the newest state.
     let mesh = mesh(test).await;
     let mut planner = Planner { nodes: &layout.nodes, running: &running, mesh, last_id: 0 };
-    let mut judge = Judge { layout, servers, forbidden: BTreeMap::new() };
+    let mut checker = Checker { layout, servers, forbidden: BTreeMap::new() };
     for Running { task, space, .. } in &running {
         let own = task.addresses.iter();
         let clients = own.map(|(network, address)| Client::Task(task, network, *address));
         let probes: Vec<_> = clients.flat_map(|client| planner.probes(client)).collect();
-        judge.check(space, &probes).await;
+        checker.check(space, &probes).await;
     }
     for node in &layout.nodes {
         let probes = [Client::Node(node), Client::Proxy(node)].map(|client| planner.probes(client));
-        judge.check(&Space::of_host(test, node.name), &probes.concat()).await;
+        checker.check(&Space::of_host(test, node.name), &probes.concat()).await;
     }
     let outsider = Client::Outsider(wire(test, OUTSIDER).all());
-    judge.check(&Space::of_host(test, OUTSIDER), &planner.probes(outsider)).await;
-    println!("{} probes, of which {} are forbidden", planner.last_id, judge.forbidden.len());
+    checker.check(&Space::of_host(test, OUTSIDER), &planner.probes(outsider)).await;
+    println!("{} probes, of which {} are forbidden", planner.last_id, checker.forbidden.len());
 }
 
 /// Lists what a client can try.
@@ -200,14 +200,14 @@ impl<'a> Planner<'a> {
 }
 
 /// Compares what arrives with what is allowed.
-struct Judge<'a> {
+struct Checker<'a> {
     layout: &'a Layout,
     servers: Servers,
     /// The descriptions of all probes so far that must never arrive, by their ids.
     forbidden: BTreeMap<usize, String>,
 }
 
-impl Judge<'_> {
+impl Checker<'_> {
     /// A forbidden probe fails the test when it arrives. An allowed one is repeated until it does.
     /// The forbidden ones are repeated with it, because a path that was not up yet proves nothing.
     async fn check(&mut self, space: &Space, probes: &[Probe]) {

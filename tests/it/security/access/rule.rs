@@ -63,7 +63,7 @@ pub(super) enum Client<'a> {
 pub(super) enum Way<'a> {
     /// To one of the task's addresses and a port.
     Direct(&'a Network, IpAddr, u16),
-    /// To the virtual address of its service in a network.
+    /// To the virtual IP of its service in a network.
     Virtual(&'a Network),
     /// To one of its published ports, at an address of a node.
     Published(&'a Published, &'a Node, IpAddr),
@@ -97,10 +97,10 @@ pub(super) fn may_reach(client: Client<'_>, task: &Task, way: Way<'_>, protocol:
         (Client::Node(_), Way::Tunnel(address, port)) => {
             let leads_there = |one: &Published| (one.protocol, one.target) == (protocol, port);
             task.published.iter().any(leads_there)
-                && task.entrance(address).is_some_and(|(_, own)| *own == address)
+                && task.ingress_nodes(address).is_some_and(|(_, own)| *own == address)
         }
         (_, Way::Published(published, node, address)) => {
-            let Some((network, _)) = task.entrance(address) else { return false };
+            let Some((network, _)) = task.ingress_nodes(address) else { return false };
             let Some(seen) = seen_as(client, node, address, network) else { return false };
             protocol == published.protocol
                 && (published.addrs.is_empty() || published.addrs.contains(&address))
@@ -132,7 +132,7 @@ fn seen_as(client: Client<'_>, node: &Node, address: IpAddr, network: &Network) 
 impl Task {
     /// Where published ports lead in the family of `like`: to the first network, or else to the
     /// ingress network.
-    fn entrance(&self, like: IpAddr) -> Option<&(Network, IpAddr)> {
+    fn ingress_nodes(&self, like: IpAddr) -> Option<&(Network, IpAddr)> {
         let first = &self.addresses[0].0;
         self.addresses.iter().find(|(network, address)| {
             address.is_ipv6() == like.is_ipv6()

@@ -142,8 +142,8 @@ mod ci {
         });
     }
 
-    /// With another start time in the shim's record, the first process looks like a stranger that
-    /// was given the same id.
+    /// With another start time in the shim's record, the first process looks like an unrelated
+    /// process that was given the same id.
     #[test]
     fn root_namespaces_of_a_process_with_a_reused_id_are_not_joined() {
         crate::harness::host_script::play(script!("neighbours.sh", "reused_process_id"));

@@ -168,7 +168,7 @@ kill "$collector"
 wait "$collector" || true
 echo 503 >hook.status
 
-# Floods of permitted writes, of refusals and of strangers leave a summary, and at most their budget, beside other records.
+# Floods of permitted writes, of refusals and of unauthenticated clients leave a summary, and at most their budget, beside other records.
 as ci api '/shoal/v1/one-offs/flood-[1-2300]' -X DELETE &
 flood=$!
 as ci api '/swarm/unlockkey?[1-600]'

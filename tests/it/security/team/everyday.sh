@@ -62,7 +62,7 @@ dan svc update --route-add shop.test:80 shop_web
 echo more | dan secret create --label com.docker.stack.namespace=shop shop_more -
 has hunter2 dan svc inspect shop_web
 
-# The way out for one preview is not the one for all.
+# The suggested fix for one preview differs from the fix for all previews.
 printf 'services:\n  web:\n    x-routes: ["pr-1.preview.test:80"]\n' >preview.yaml
 refused "put 'shop*' in place" dan stack deploy --plan --expires 1h -c compose.yaml -c preview.yaml shop-pr-1
 dan stack deploy --plan -c compose.yaml -c preview.yaml shop-2 >lasting.out 2>&1 && exit 1

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# A login finds another manager by itself, and a manager that is cut off lets nobody in.
+# A login finds another manager automatically, and a manager that is cut off lets nobody in.
 . "${0%/*}/lib.sh"
 
 open_port

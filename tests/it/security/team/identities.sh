@@ -81,7 +81,7 @@ is ci name_of ci
 has 'ci viewer in shop in 3 months' shoal token ls --format '{{.Name}} {{.Grants}} {{.Expires}}'
 is shop_page as ci docker config ls --format '{{.Name}}'
 refused 'SHOAL_HOST' as anna remote env SHOAL_TOKEN="$token" "$SHOAL" whoami
-refused 'not a whole token' as ci remote env SHOAL_TOKEN="${token%?}" "$SHOAL" whoami
+refused 'not a complete token' as ci remote env SHOAL_TOKEN="${token%?}" "$SHOAL" whoami
 refused 'is a user' shoal token rm anna
 
 # Only admins hand out access.

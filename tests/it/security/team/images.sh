@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2016 # The backticks and each `$` in single quotes are for another program.
-# A deployer of `shop*` builds and runs images, beside the stack `bank` and an admin's images. The arguments name the scenes.
+# A deployer of `shop*` builds and runs images, beside the stack `bank` and an admin's images. The arguments select the parts to run.
 . "${0%/*}/lib.sh"
 
 # Docker Hub is out of reach, and this makes the daemons see that at once.
@@ -105,7 +105,7 @@ caches() {
     word=bob has '<bob>' bob build --stack bank --secret id=word try
     word=dan has '<dan>' try --secret id=word
     word=dan has 'Using cache' try --secret id=word
-    # Each stack keeps its own copy of one folder.
+    # Each stack keeps its own copy of one directory.
     local before
     before=$(lines kept_contexts)
     dan build --stack shop-pr-1 try

@@ -12,7 +12,7 @@ refused 'status 302' add moved --type ci --issuer https://127.0.0.1:9444/moved
 no_match elsewhere provider.log
 add github --type github --issuer $github
 add people --issuer https://127.0.0.1:9441 --client-id shoal
-refused 'needs a number' shoal user add x --provider github --claim repository=acme/shop --role admin
+refused 'needs a numeric id' shoal user add x --provider github --claim repository=acme/shop --role admin
 address=$(shoal user add production --provider github --claim repository_id=7 --claim ref=refs/heads/main --role deployer --stack shop)
 shoal user add previews --provider github --claim repository_id=7 --claim event_name=pull_request \
     --role deployer --stack 'pr-*' --hostname '*.preview.test'
@@ -37,7 +37,7 @@ refused 'used already' trade "$token"
 is '' find "$team/job" -type f
 
 # Good signatures, but not for this cluster, this repository or this event.
-refused 'made for somebody else' trade "$(signed $github "$push&audience=shoal:other")"
+refused 'issued for another audience' trade "$(signed $github "$push&audience=shoal:other")"
 refused '--claim repository_id=8 --claim event_name=push' trade "$(signed $github "$push&repository_id=8")"
 refused 'no user fits' trade "$(signed $github "$push&event_name=pull_request_target")"
 refused 'no user fits' trade "$(signed $github '')"
@@ -66,7 +66,7 @@ done
 (($(reads) - before <= 2 + (SECONDS - began) / 10))
 no_match elsewhere provider.log
 
-# The provider's next key counts by itself, and its last one no longer does.
+# The provider's next key is accepted automatically, and its previous key no longer is.
 ask_provider $github/rotate
 soon_pause=1 soon trade "$(signed $github "$push")"
 refused 'does not publish' trade "$token"

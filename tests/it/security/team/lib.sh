@@ -1,8 +1,8 @@
 # shellcheck shell=bash
-# What the stories about a team share. Plain `shoal` and `docker` are root on manager1, as in all stories.
+# What the test scripts about a team share. Plain `shoal` and `docker` are root on manager1, as in all test scripts.
 . "${BASH_SOURCE%/*}/../../harness/story.sh"
 
-# Each person and token has a folder of settings here.
+# Each person and token has a directory of settings here.
 team=$PWD/team
 # The clients of the port run in this host's network.
 client_host=manager1
@@ -59,10 +59,10 @@ as() (
     "${@:2}"
 )
 
-# `certificates_of NAME` prints the folder with a person's ca.pem, cert.pem and key.pem.
+# `certificates_of NAME` prints the directory with a person's ca.pem, cert.pem and key.pem.
 certificates_of() { echo "$team/$1/contexts/tls/$(printf team | sha256sum | cut -d' ' -f1)/docker"; }
 
-# `api PATH CURL_FLAG…` asks the port, as a stranger unless it runs in `as`. `status_of` prints only the answer's status.
+# `api PATH CURL_FLAG…` asks the port, without credentials unless it runs in `as`. `status_of` prints only the answer's status.
 api_login=()
 api() { remote curl -sS --no-alpn --noproxy '*' --cacert "$team/ca.pem" "${api_login[@]}" "${@:2}" "https://$port_address$1"; }
 status_of() { api "$@" -o /dev/null -w '%{http_code}'; }

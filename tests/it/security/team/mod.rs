@@ -1,5 +1,4 @@
-//! A team: people and jobs with less than root, the port through which they come, and the record of
-//! what they do.
+//! Team access: users and CI jobs without root's rights, the access port, and the audit log.
 
 mod audit;
 mod identities;
@@ -7,8 +6,8 @@ mod images;
 mod port;
 mod previews;
 mod providers;
+mod quotas;
 mod routes;
-mod shares;
 mod specs;
 mod stacks;
 mod story;

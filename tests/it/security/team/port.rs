@@ -1,4 +1,5 @@
-//! The access port: its listeners, its strangers, the end of a login, and the dashboard there.
+//! The access port: its listeners, unauthenticated clients, the end of a login, and the dashboard
+//! there.
 
 use super::story::story;
 use crate::harness::story::tell;
@@ -13,8 +14,8 @@ mod ci {
     }
 
     #[test]
-    fn root_strangers_learn_nothing_at_the_port_and_lock_nobody_out() {
-        story(1, 0, "port_strangers");
+    fn root_outsiders_learn_nothing_at_the_port_and_lock_nobody_out() {
+        story(1, 0, "port_unauthenticated");
     }
 
     #[test]
@@ -24,6 +25,6 @@ mod ci {
 
     #[test]
     fn root_acme_certifies_the_name_of_the_port_and_no_proxy_gets_its_key() {
-        with_cluster(1, 1, async |test| tell(test, "entrance/acme access_port", &[]).await);
+        with_cluster(1, 1, async |test| tell(test, "ingress/acme access_port", &[]).await);
     }
 }

@@ -29,7 +29,7 @@ has_more() { [ "$(ticks "$1")" -gt "$2" ]; }
 flowing() {
     local stream before
     for stream in log terminal; do
-        soon grep -aq tick $stream.out || { cat $stream.out >&2; false; }
+        (soon grep -aq tick $stream.out) || { cat $stream.out >&2; false; }
         before=$(ticks $stream)
         soon_seconds=20 soon has_more $stream $((before + 5))
     done

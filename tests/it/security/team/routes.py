@@ -21,7 +21,7 @@ TABLE, ROOT_SOCKET, ADDRESS = sys.argv[1:]
 RANKS = {"no login": 0, "any login": 1, "viewer": 2, "deployer": 3, "admin": 4}
 PASSWORDS = ["hunter2", base64.b64encode(b"hunter2").decode()[:9]]
 OPERATION = "1" * 25
-# These never end by themselves. The last line of their first part holds this text.
+# These stream until the client disconnects. The last line of their first part holds this text.
 STREAMS = {"/shoal/v1/watch": "synced", "/shoal/v1/status/watch": "\n"}
 # The daemon closes connections that stay idle, so a client keeps one only for this many seconds.
 IDLE_MAX = 5

@@ -25,7 +25,7 @@ log_in() {
     : >"$1.said"
     as "$1" shoal user login --name team "${@:2}" "$address" >>"$1.said" 2>&1 &
     client=$!
-    if ! { soon grep -q '^  https://' "$1.said" && browser confirm "$(sed -n 's|^  https://|https://|p' "$1.said")" "$1"; }; then
+    if ! { (soon grep -q '^  https://' "$1.said") && browser confirm "$(sed -n 's|^  https://|https://|p' "$1.said")" "$1"; }; then
         cat "$1.said"
         return 1
     fi
@@ -39,7 +39,7 @@ open_port
 
 # A provider is added only if it can be used, and its secret is never shown.
 refused 'certificate' add_company
-refused "it calls itself \`$issuer\`" shoal access provider add company --issuer "$issuer/" --client-id shoal --ca provider-ca.pem
+refused "its issuer is \`$issuer\`" shoal access provider add company --issuer "$issuer/" --client-id shoal --ca provider-ca.pem
 refused 'https://' shoal access provider add company --issuer http://127.0.0.1:9441 --client-id shoal
 echo wrong >secret
 has "https://$port_address/" add_company --ca provider-ca.pem --client-secret-file secret
@@ -75,8 +75,8 @@ lacks thief post browser/begin '{}' -H 'X-Forwarded-Host: thief.example'
 lacks 'F%2Fthief' post browser/begin '{}' -H 'Host: thief.example'
 state=$(grep -oP '[?&]state=\K[^&]*' <<<"$url")
 finish() { post browser/finish "{\"Flow\": \"$1\", \"State\": \"$state\", \"Code\": \"x\", \"Issuer\": \"$2\"}"; }
-has 'was not begun here' finish "$(post browser/begin '{}' | field Flow)" "$issuer"
-has 'was not begun here' finish "$(field Flow <<<"$begun")" https://thief.example
+has 'was not started here' finish "$(post browser/begin '{}' | field Flow)" "$issuer"
+has 'was not started here' finish "$(field Flow <<<"$begun")" https://thief.example
 has 'the provider has refused' finish "$(field Flow <<<"$begun")" "$issuer"
 
 # Removing the provider ends its sessions, also those that wait for something.

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# A deployer of `shop` wants root, and the data and the visitors of `bank`. It tries with both clients.
+# A deployer of `shop` wants root, and the data and the traffic of `bank`. It tries with both clients.
 # shellcheck disable=SC2016 # The backticks are those of the messages.
 . "${0%/*}/lib.sh"
 
@@ -107,7 +107,7 @@ has 'service `shop_web`' shoal stack disallow shop --bind "$PWD/photos"
 soon dan service exec shop_web true
 refused 'may not read' dan service rollback -d shop_web
 refused 'may not read' dans_docker service rollback -d shop_web
-has 'as good as admins' shoal stack allow agents --bind /var/run/docker.sock:ro
+has 'as powerful as admins' shoal stack allow agents --bind /var/run/docker.sock:ro
 
 # A deployer's commands for backups get no rights that an admin gives later, until the admin has set them too.
 back_up() { shoal volume backup shop_data "$@"; }

@@ -66,7 +66,7 @@ echo '{services: {db: {volumes: ["new:/new", "rare:/rare"]}}, volumes: {new: {x-
 thief stack deploy -c compose.yaml -c new.yaml shop
 status() { shoal status --format json || true; }
 soon has "\`shop_new\` were turned off" status
-soon has "\`shop_rare\` were made rarer" status
+soon has "\`shop_rare\` were made less frequent" status
 shoal volume backup shop_new --accept
 shoal volume backup shop_rare --accept
 soon lacks backups_reduced flagged

@@ -1,4 +1,4 @@
-//! Runs the scripts in this folder.
+//! Runs the scripts in this directory.
 
 use crate::harness::story::tell;
 use crate::harness::with_cluster;

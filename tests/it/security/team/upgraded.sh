@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The upgrade records the stacks of the objects that an older version has made. The argument names the part of the story.
+# The upgrade records the stacks of the objects that an older version has made. The argument names the part of the test script.
 . "${0%/*}/lib.sh"
 
 stack=com.docker.stack.namespace

@@ -78,7 +78,7 @@ is 'pg://shop:hush-two@db hush-mode key=sealed-two,sealed-more;sealed-cert' seen
 has busybox:latest shoal svc inspect -f '{{json .Spec}}' shop_web; got_has COLOUR=red
 lacks hush-one shoal svc inspect -f '{{json .Spec}}' shop_web
 
-# A deployer's value gets neither an admin's rights nor the private files of an admin's folder.
+# A deployer's value gets neither an admin's rights nor the private files of an admin's directory.
 echo 'services: {web: {volumes: ["${CONF:-./public.env}:/conf:ro"]}}' >bind.yaml
 echo KEY=other >.env.production
 dan env set CONF=/usr/share
@@ -127,9 +127,9 @@ MODE=own refused 'may have chosen `PORT`,' with 'ports: ["${PORT}:80"]'
 with 'ports: ["8099:80"]' --plan
 refused 'may have chosen' with 'environment: [PORT], ports: ["${PORT}:80"]'
 dan env set IMAGE="busybox@sha256:$(printf %064d 1)"
-refused 'no allowance for image' shoal deploy --resolve-image never
+refused 'no exception for image' shoal deploy --resolve-image never
 dan env set IMAGE=bank
-refused 'no allowance for image `bank`' with 'build: {dockerfile_inline: FROM busybox}'
+refused 'no exception for image `bank`' with 'build: {dockerfile_inline: FROM busybox}'
 lacks bank docker image ls
 dan env set IMAGE=busybox BACKUP=off
 echo 'volumes: {data: {x-backup: "${BACKUP}"}}' >backup.yaml
@@ -178,7 +178,7 @@ rm .env
 dan env set SCRIPT=evil
 refused 'may have chosen `MODE`, `SCRIPT`' with 'secrets: [script], cap_add: [SYS_ADMIN]'
 
-# A bad release goes back by itself, but not to a password that the database no longer has.
+# A bad release is rolled back automatically, but not to a password that the database no longer has.
 in_project bank
 cat >compose.yaml <<'END'
 x-app: &app {image: busybox, stop_signal: SIGKILL, environment: [DB_PASSWORD]}

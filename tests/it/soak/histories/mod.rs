@@ -1,13 +1,13 @@
-//! Clients read, write and watch through all managers during faults, and Porcupine judges what they
+//! Clients read, write and watch through all managers during faults, and Porcupine checks what they
 //! saw.
 //!
 //! The promises are those of docs/explanations/raft-and-store.md. The hosts have disks of their
 //! own, so a power cut drops what was not synced.
 
 mod client;
-mod judge;
 mod load;
 mod planted;
+mod porcupine;
 mod record;
 
 use super::checks::patiently;
@@ -17,8 +17,8 @@ use super::{Journal, insist, managers, number_from};
 use crate::harness::{TestCluster, with_disks};
 use client::Client;
 use futures_util::FutureExt;
-use judge::{HistoryVerdict, judge};
 use load::{KEYS, Load};
+use porcupine::{HistoryOutcome, evaluate};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use record::{Entry, Event, History, Outcome};
@@ -119,7 +119,7 @@ mod long {
             let history = Arc::new(History::new());
             let run = async {
                 record_under_faults(test, &history, &journal, length, seed).await;
-                if let HistoryVerdict::Wrong(why) = judge(&history, &journal.dir, "history") {
+                if let HistoryOutcome::Wrong(why) = evaluate(&history, &journal.dir, "history") {
                     panic!("{why}");
                 }
                 enough_has_happened(test, &history, &journal);

@@ -1,8 +1,8 @@
-//! Shows that the judge can fail. Clients that cheat add one wrong answer to the history of a real
-//! cluster.
+//! Shows that the linearizability check can fail. Clients that cheat add one wrong answer to the
+//! history of a real cluster.
 
 use super::client::Client;
-use super::judge::{HistoryVerdict, judge};
+use super::porcupine::{HistoryOutcome, evaluate};
 use super::record::{Event, History, Outcome, Register};
 use crate::harness::{SOON, eventually, with_cluster};
 use std::path::Path;
@@ -31,16 +31,16 @@ fn or_retry<T>(answer: Option<T>) -> Result<T, String> {
 }
 
 fn expect_wrong(history: &History, dir: &Path, name: &str, words: &str) {
-    let verdict = judge(history, dir, name);
-    let is_found = matches!(&verdict, HistoryVerdict::Wrong(text) if text.contains(words));
-    assert!(is_found, "{name}: expected `{words}`, but the verdict is {verdict:?}");
+    let result = evaluate(history, dir, name);
+    let is_found = matches!(&result, HistoryOutcome::Wrong(text) if text.contains(words));
+    assert!(is_found, "{name}: expected `{words}`, but the outcome is {result:?}");
 }
 
 mod long {
     use super::*;
 
     #[test]
-    fn root_the_judge_finds_a_stale_read_a_lost_write_and_a_watch_that_goes_back() {
+    fn root_the_checker_finds_a_stale_read_a_lost_write_and_a_watch_that_goes_back() {
         with_cluster(3, 0, async |test| {
             let create = "svc create -d --no-resolve-image --replicas 0 --label value=0";
             test.shoal("manager1", &format!("{create} --name {KEY} busybox")).await;
@@ -62,8 +62,8 @@ mod long {
             })
             .await;
             let newest = read().await;
-            let verdict = judge(&history, test.dir(), "honest");
-            assert!(matches!(verdict, HistoryVerdict::Correct), "{verdict:?}");
+            let result = evaluate(&history, test.dir(), "honest");
+            assert!(matches!(result, HistoryOutcome::Correct), "{result:?}");
 
             // This client answers a read from the watch of the manager that is cut off.
             let start = history.now();
@@ -87,8 +87,8 @@ mod long {
             // client calls it a success.
             assert_eq!(cut_off.write(&newest).await, Some(Outcome::Unknown));
             read().await;
-            let verdict = judge(&history, test.dir(), "unknown-write");
-            assert!(matches!(verdict, HistoryVerdict::Correct), "{verdict:?}");
+            let result = evaluate(&history, test.dir(), "unknown-write");
+            assert!(matches!(result, HistoryOutcome::Correct), "{result:?}");
             for entry in history.entries.lock().iter_mut().filter(|entry| entry.manager == follower)
             {
                 if let Event::Write { outcome, .. } = &mut entry.event {

@@ -1,5 +1,5 @@
-//! `cargo xtask rollouts`: operations on a service meet faults on real hosts, and the invariants of
-//! `shoal_guarantees` judge what runs.
+//! `cargo xtask rollouts`: operations on a service meet faults on real hosts, and what runs is
+//! checked against the invariants of `shoal_guarantees`.
 //!
 //! * `plan` draws a round from its seed, and `round` carries it out with `operations` and `faults`.
 //! * `programs` reads from /proc what runs, and `reports` reads from the managers what is wanted.

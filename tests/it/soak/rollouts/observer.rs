@@ -1,9 +1,9 @@
 //! Turns samples of /proc and the managers' reports into observations for the invariants.
 //!
 //! The two can't be read at the same instant, so each cause must be seen before its effect. The
-//! managers decide on a stop before the signal arrives, so a sample is judged with the first report
-//! that was requested after it. A program serves before its update completes, so a completion
-//! counts only from the first sample after that report.
+//! managers decide on a stop before the signal arrives, so a sample is checked against the first
+//! report that was requested after it. A program serves before its update completes, so a
+//! completion counts only from the first sample after that report.
 
 use super::plan::WORKERS;
 use super::programs::{self, Program};
@@ -102,7 +102,7 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Asks the managers until it is dropped, and judges the samples.
+    /// Asks the managers until it is dropped, and checks the samples.
     pub(super) async fn watch_managers(&self, sockets: &[PathBuf], service: &str) {
         let mut is_unbroken = false;
         for socket in sockets.iter().cycle() {
@@ -157,7 +157,7 @@ impl<'a> Observer<'a> {
         }
     }
 
-    /// Judges the latest observation as the last, if all workers are connected. Returns the
+    /// Checks the latest observation as the final one, if all workers are connected. Returns the
     /// round's disturbances and violations.
     pub(super) fn finish(&self) -> Result<(Vec<Disturbance>, Vec<Violation>), String> {
         let mut state = self.state.lock();

@@ -12,7 +12,7 @@ kill_at() { timeout 90 python3 "${0%/*}/kill_at.py" "$@" 8>&- 9<&-; }
 begin_move() {
     theirs exec shop-db-1 touch /hold
     "$SHOAL" --host "$DOCKER_HOST" deploy --from-docker >"$LAPTOP/log" 2>&1 8>&- 9<&- &
-    soon theirs exec shop-db-1 test -e /ending || fail "$(cat "$LAPTOP/log")"
+    (soon theirs exec shop-db-1 test -e /ending) || fail "$(cat "$LAPTOP/log")"
 }
 # The container may end before the command in it has answered.
 let_end() { theirs exec shop-db-1 rm /hold || true; }
@@ -54,7 +54,7 @@ export ENGINE=shoal
 theirs exec shop-db-1 sh -c 'echo picture >/uploads/one'
 
 # Neither a plain deployment, nor a plan, nor a file that the leader refuses stops anything.
-refused 'Docker runs on its data' shoal deploy
+refused 'a Docker container is using its data' shoal deploy
 got_has shop_data; got_has shop_dir-uploads
 refused edge shoal deploy --from-docker
 shoal network create -d overlay edge
@@ -74,7 +74,7 @@ lacks last theirs logs shop-db-1
 # The database outlasts Docker's time limit, and only `web`, which ignores its signal, is killed.
 # The deployment is refused after the data was copied.
 begin_move
-soon has 'the move waits' grep -A9 'Stopping shop_db' "$LAPTOP/log"
+soon has 'the migration waits' grep -A9 'Stopping shop_db' "$LAPTOP/log"
 is 'true no' their_db
 shoal network rm edge
 let_end
@@ -114,7 +114,7 @@ is worker1 shoal svc exec shop_web cat /media/node
 
 # From now on no repetition replaces the data, even without the stack.
 ours touch /data/newer
-has 'has moved in already' shoal deploy --from-docker
+has 'was already migrated' shoal deploy --from-docker
 shoal stack rm shop
 has 'keeps the data that it has in Shoal' shoal deploy --from-docker
 got_has 'stack rm --back-to-docker shop'
@@ -127,8 +127,8 @@ ENGINE=docker real worker1 compose --project-directory "$server" create web
 shoal stack rm --back-to-docker shop
 theirs exec shop-db-1 touch /uploads/two
 theirs rm -f shop-db-1 shop-web-1
-soon refused "Docker has used $server/uploads since the move" shoal deploy
-refused 'shop_data/_data since the move' shoal deploy --plan
+soon refused "Docker has used $server/uploads since the migration" shoal deploy
+refused 'shop_data/_data since the migration' shoal deploy --plan
 shoal volume adopt shop_dir-uploads --force --node worker1 --from "$server/uploads"
 shoal volume adopt shop_data --force --node worker1 --from "$HOSTS/worker1/docker/volumes/shop_data/_data"
 shoal deploy --plan
@@ -142,6 +142,6 @@ on worker1 shoal run --rm -v other_b:/b busybox touch /b/file
 refused 'shoal volume adopt other_a --node worker1 --from' shoal deploy
 got_has 'shoal volume adopt other_b --node worker1`'
 theirs run -d --network none --stop-signal KILL -v other_a:/a busybox sleep 1000
-refused 'a container of Docker writes its data' shoal deploy
+refused 'a Docker container is writing its data' shoal deploy
 shoal deploy --ignore-existing-data
 is '/a: /b:' shoal svc exec other_db ls /a /b

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# WordPress, nginx and MariaDB move in from Compose on worker2, while a visitor publishes numbered posts.
+# WordPress, nginx and MariaDB move in from Compose on worker2, while a client publishes numbered posts.
 . "${0%/*}/../../harness/story.sh"
 . "${0%/*}/../../harness/dockerd.sh"
 . "${0%/*}/images.sh"
@@ -10,7 +10,7 @@ blog() { nsenter --net="$NETNS/worker1" curl -fsS --noproxy '*' --connect-timeou
 publish() {
     for number in $(seq 3000); do
         [ -e "$LAPTOP/writing" ] || break
-        if is stored blog posts.php -m 5 -d "title=post-$number" 2>/dev/null; then echo "post-$number $EPOCHREALTIME"; fi
+        if (is stored blog posts.php -m 5 -d "title=post-$number") 2>/dev/null; then echo "post-$number $EPOCHREALTIME"; fi
         sleep 0.1
     done
 }

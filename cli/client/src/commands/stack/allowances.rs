@@ -8,7 +8,7 @@ use crate::error::{CliError, Result};
 use crate::render::list::{self, Column, ListStyle};
 use serde_json::json;
 use shoal_model::access::StackPattern;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::v1::allowance::{
     ALLOWANCES, Allowance, AllowanceChange, Allowed, AllowedKind, CHANGE_ALLOWANCE,
 };
@@ -61,7 +61,9 @@ async fn send(client: &Client, change: &AllowanceChange) -> Result<()> {
         Ok(all) => all,
         // The change is made, so the command has succeeded.
         Err(error) => {
-            warn(format!("the change is made, but what is allowed now could not be read: {error}"));
+            warn(format!(
+                "the change is made, but the current exceptions could not be read: {error}"
+            ));
             return Ok(());
         }
     };
@@ -72,7 +74,7 @@ async fn send(client: &Client, change: &AllowanceChange) -> Result<()> {
     show(&all, None)
 }
 
-/// Whether the allowance holds for all of `stacks`, which is a name or a prefix.
+/// Whether the exception applies to all of `stacks`, which is a name or a prefix.
 fn covers(allowance: &Allowance, stacks: &str) -> bool {
     allowance.stacks.parse::<StackPattern>().is_ok_and(|own| own.matches(stacks))
 }

@@ -10,7 +10,7 @@ use shoal_wire::v1::build_plan::BuildPlan;
 
 /// Whether the plan's other nodes have each of the manager's images that the build may use. A
 /// digest does not prove that a registry has an image, since a pin or an archive gives one too.
-/// `coming` are the names that this deployment is about to build. In doubt the answer is no.
+/// `coming` are the names that this deployment is about to build. Returns false if unsure.
 pub(super) async fn are_on_builders(
     client: &Client,
     args: &BuildArgs,

@@ -1,5 +1,5 @@
-//! Refuses a deployment in which a variable that is not set takes the place of a value that runs,
-//! as when a literal password becomes `${PASSWORD}`. Only the files show where a variable is used.
+//! Refuses a deployment in which an unset variable would replace a value of a running service, as
+//! when a literal password becomes `${PASSWORD}`. Only the files show where a variable is used.
 
 use crate::client::Client;
 use crate::error::{CliError, Result};

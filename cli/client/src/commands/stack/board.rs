@@ -1,4 +1,4 @@
-//! Lines at the bottom of a terminal that are drawn again and again.
+//! A live display: lines at the bottom of a terminal that are redrawn in place.
 
 use crate::escaping::for_terminal;
 use crate::render::human;
@@ -42,7 +42,7 @@ impl Board {
         }
     }
 
-    /// Makes room for lines that stay.
+    /// Erases the live display, so that permanent lines can be printed.
     pub(super) fn clear(&mut self) {
         self.draw("");
     }

@@ -1,7 +1,7 @@
 //! The log of one build of a deployment: its end, without the build's secrets.
 
 use crate::escaping::{plain_output, without_colours};
-use shoal_model::release::log_tail;
+use shoal_model::stack::release::log_tail;
 use std::cmp::Reverse;
 
 /// How much of a log is at hand to be printed if the build fails.

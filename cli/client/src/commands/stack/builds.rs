@@ -1,5 +1,5 @@
-//! Builds the images of a stack, equal ones once. A build that succeeds takes one line, and one
-//! that fails shows its log.
+//! Builds the images of a stack, and identical ones only once. A build that succeeds takes one
+//! line, and one that fails shows its log.
 
 use super::base_images;
 use super::board::{self, Board};
@@ -21,9 +21,9 @@ use crate::render::build_steps::Steps;
 use futures_util::future;
 use parking_lot::Mutex;
 use shoal_compose::{Build, Pull, Service};
-use shoal_model::error::printable;
-use shoal_model::release::BUILD_LOG_BYTES_MAX;
-use shoal_model::stack_images::REGISTRY;
+use shoal_model::image::stack_images::REGISTRY;
+use shoal_model::primitives::error::printable;
+use shoal_model::stack::release::BUILD_LOG_BYTES_MAX;
 use shoal_wire::docker::mount::MountType;
 use shoal_wire::docker::progress::{Message, StepEvent};
 use shoal_wire::docker::service as docker;
@@ -81,7 +81,7 @@ pub(super) async fn due(
         match due.iter().find(|other| other.images.contains(&image)) {
             Some(other) if other.build.is_like(wanted) => continue,
             Some(_) => {
-                let why = "another service builds something else under this name";
+                let why = "another service builds a different image with this name";
                 return Err(failed(&service.place, &image, why));
             }
             None if args.build || service.pull == Some(Pull::Build) => {}
@@ -112,7 +112,8 @@ pub(super) async fn due(
     }
     for image in skipped.difference(&images(&due)).filter(|_| !args.wait.quiet) {
         eprintln!(
-            "Image {image} exists, so it is not built: add --build to build it from today's code"
+            "Image {image} exists, so it is not built: add --build to build it from the current \
+             code"
         );
     }
     if !due.is_empty() {
@@ -155,8 +156,8 @@ async fn add_plans(client: &Client, due: &mut [DueBuild], loaded: &Loaded) -> Re
     Ok(())
 }
 
-/// The stamps of the images that the builds have given to `services`. A build gets none if somebody
-/// has edited its files meanwhile.
+/// The source hashes of the images that the builds have produced for `services`. A build has none
+/// if its files were edited while it ran.
 pub(super) fn stamps(due: &[DueBuild], loaded: &Loaded, services: &[Service]) -> BTreeSet<String> {
     let mut stamps = BTreeSet::new();
     for DueBuild { images, build, platforms, sources, .. } in due {
@@ -283,7 +284,10 @@ pub(super) async fn run(
         let outcome = run_one(client, args, build, &build.plan, earlier, share).await;
         logs += &match (outcome, &build.fallback) {
             (Err(error @ CliError::Refused(_)), Some(plan)) => {
-                warn(format!("{error}\nThat may be due to its node, so the manager tries too"));
+                warn(format!(
+                    "{error}\n\
+                     The build node may be the cause, so the build is retried on the manager"
+                ));
                 run_one(client, args, build, plan, None, share).await?
             }
             (outcome, _) => outcome?,

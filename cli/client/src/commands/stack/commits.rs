@@ -1,4 +1,4 @@
-//! Notices that a checkout lacks the commit that runs, as when a colleague has deployed since the
+//! Detects that a checkout lacks the deployed commit, as when another user has deployed since the
 //! last `git pull`.
 
 use super::release;
@@ -9,15 +9,16 @@ use std::path::Path;
 /// Prints a commit's id, and its author with the time, which a rebase and an amendment keep.
 const LOG: [&str; 4] = ["log", "--no-show-signature", "--format=%H %at %ae", "--max-count=100000"];
 
-/// The warning for a deployment from `folder` that would undo the release that runs.
-pub(super) fn warning(folder: &Path, versions: &[StackVersion]) -> Option<String> {
+/// The warning for a deployment from `directory` that would undo the release that runs.
+pub(super) fn warning(directory: &Path, versions: &[StackVersion]) -> Option<String> {
     let running =
         versions.iter().rfind(|it| !it.rolled_back && it.state != DeploymentState::Failed)?;
     let release = release::of_version(running);
     if release.commit.is_empty() {
         return None;
     }
-    let text = |arguments: &[&str]| String::from_utf8_lossy(&git(folder, arguments)).into_owned();
+    let text =
+        |arguments: &[&str]| String::from_utf8_lossy(&git(directory, arguments)).into_owned();
     let own = text(&LOG);
     // A shallow clone, as in CI, lacks nearly all commits.
     let is_lacking = !own.is_empty()

@@ -6,7 +6,7 @@ use crate::args::stack::DeployArgs;
 use crate::commands::prune::confirm;
 use crate::error::{CliError, Result};
 use shoal_compose::Stack;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::v1::stack::{Loss, LossKind};
 use std::io::IsTerminal as _;
 
@@ -44,7 +44,7 @@ pub(super) fn accept(losses: &[Loss], stack: &Stack, args: &DeployArgs) -> Resul
     }
     let for_route = match has_typo {
         true => "Correct the key that has no effect, or remove it: --prune does not override that.",
-        false => "To take the route away, add --prune.",
+        false => "To remove the route, add --prune.",
     };
     let for_data =
         "To start without that data, which stays where it is, add --ignore-existing-data.";

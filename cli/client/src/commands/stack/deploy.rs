@@ -22,10 +22,10 @@ use crate::wait::retry;
 use base64::prelude::{BASE64_URL_SAFE, Engine as _};
 use futures_util::FutureExt as _;
 use shoal_compose::{Condition, Service, Stack};
-use shoal_model::level;
+use shoal_model::cluster::level;
+use shoal_model::route::traefik::label_key;
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::Dialect;
-use shoal_model::traefik::label_key;
 use shoal_wire::docker::service as docker;
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::stack::{
@@ -95,7 +95,10 @@ async fn carry_out(
     )?;
     blanks::check(client, &loaded.stack, &loaded.blanks, &present).await?;
     let is_preview = options.expires_after_ms.is_some();
-    commits::warning(&loaded.folder, &versions).filter(|_| !is_preview).into_iter().for_each(warn);
+    commits::warning(&loaded.directory, &versions)
+        .filter(|_| !is_preview)
+        .into_iter()
+        .for_each(warn);
     let mut stamps = env_files::stamps(&due);
     stamps
         .extend(keep_images(client, args, &mut loaded.stack, &mut due, &present, &versions).await?);
@@ -138,7 +141,8 @@ async fn carry_out(
     summary::show(client, &name, &outcome, &routes, &args.wait).await
 }
 
-/// A build has an admin's rights too, so the leader judges the values of deployers before it runs.
+/// A build also runs with an admin's rights, so the leader checks the values that deployers have
+/// set before it runs.
 async fn check_values(client: &Client, loaded: &Loaded, plan: DeployRequest) -> Result<()> {
     if !client.is_admin().await? {
         return Ok(());
@@ -153,7 +157,8 @@ async fn check_values(client: &Client, loaded: &Loaded, plan: DeployRequest) -> 
     error.filter(is_final).map(refusal).map_or(Ok(()), Err)
 }
 
-/// Takes the builds whose results run already out of `due`, and returns the stamps of those images.
+/// Removes from `due` the builds whose images are already running, and returns the source hashes of
+/// those images.
 async fn keep_images(
     client: &Client,
     args: &DeployArgs,
@@ -166,8 +171,8 @@ async fn keep_images(
         return Ok(BTreeSet::new());
     }
     let mut kept = kept_images::find(client, stack, due, present, versions).await;
-    // A stamp is only the word of whoever has deployed, and any deployer can add one. So an image
-    // stays only in services that an admin leaves as they are, and never gets more rights.
+    // A source hash is only a claim by whoever deployed, and any deployer can add one. So an image
+    // is reused only in services that an admin leaves unchanged, and never gains more rights.
     if !kept.is_empty() && client.is_admin().await? {
         let mut trial = stack.clone();
         kept.iter().for_each(|kept| kept.apply(&mut trial));
@@ -178,7 +183,10 @@ async fn keep_images(
                 true => "`shoal stack history` says who",
                 false => "you change its services, so it is built again from your files",
             };
-            eprintln!("A deployer has built what runs as {}; {next}", kept.build.title());
+            eprintln!(
+                "The running image of {} was built by a deployer; {next}",
+                kept.build.title()
+            );
         }
         kept.retain(stays);
     }
@@ -220,7 +228,7 @@ struct Draft<'a> {
     /// The stack's newest deployment when the command began. The leader takes only one successor of
     /// it, so sending the version again never commits it twice.
     follows: String,
-    /// The stamps of the images that are kept instead of being built again.
+    /// The source hashes of the images that are reused instead of being built again.
     stamps: BTreeSet<String>,
     backups: BackupAnswer,
 }
@@ -244,7 +252,8 @@ impl Draft<'_> {
                 return Ok(deployed);
             }
             eprintln!(
-                "The manager was lost before it had committed the stack, so this begins again"
+                "The manager was lost before it had committed the stack, so the deployment starts \
+                 again"
             );
             due = builds::due(client, self.args, self.loaded).await?;
         }
@@ -274,13 +283,13 @@ impl Draft<'_> {
     async fn build(&self, client: &Client, due: &[DueBuild]) -> Result<DeployRequest> {
         let args = self.args;
         let options = self.options.clone();
-        // A plan runs nothing that a stranger's repository can configure, and so no `git status`.
+        // A plan runs nothing that an untrusted repository can configure, and so no `git status`.
         let (mut release, build_log): (wire::Release, _) = if options.plan {
             print(&builds::plan(due))?;
             builds::warn_of_missing_images(client, due).await;
             Default::default()
         } else {
-            let release = release::of_folder(&self.loaded.folder, args.message.as_deref());
+            let release = release::of_directory(&self.loaded.directory, args.message.as_deref());
             (release, builds::run(client, args, due, &self.present).await?)
         };
         let mut stack = self.loaded.stack.clone();

@@ -25,14 +25,14 @@ pub(super) fn files(dir: &Path, variables: &BTreeMap<String, String>) -> Result<
         let separator = variable("COMPOSE_PATH_SEPARATOR").unwrap_or(":");
         return Ok(list.split(separator).map(PathBuf::from).collect());
     }
-    for folder in dir.ancestors() {
+    for directory in dir.ancestors() {
         let first_of = |names: [&str; 4]| {
-            names.into_iter().map(|name| folder.join(name)).find(|path| path.is_file())
+            names.into_iter().map(|name| directory.join(name)).find(|path| path.is_file())
         };
         let Some(main) = first_of(NAMES) else { continue };
         let found: Vec<_> = std::iter::once(main).chain(first_of(OVERRIDE_NAMES)).collect();
         for path in &found {
-            repository::check_inside(folder, path, "name it with --compose-file")
+            repository::check_inside(directory, path, "name it with --compose-file")
                 .map_err(CliError::file("read", path))?;
         }
         return Ok(found);

@@ -11,8 +11,8 @@ use super::objects::warn;
 use crate::args::stack::DeployArgs;
 use crate::error::Result;
 use shoal_compose::Stack;
-use shoal_model::hash::sha256;
-use shoal_model::release::STAMP_BYTES;
+use shoal_model::image::hash::sha256;
+use shoal_model::stack::release::STAMP_BYTES;
 use shoal_wire::docker::service::Service;
 use shoal_wire::v1::stack::StackVersion;
 use std::collections::BTreeSet;
@@ -50,8 +50,8 @@ pub(super) fn confirm(
         let Some(first) = lost.first().map(|path| path.display()) else { continue };
         let names = Vec::from_iter(lost.iter().map(|path| format!("`{}`", path.display())));
         let text = format!(
-            "the running image {} may have been built with {}. Git ignores that, so builds no longer \
-             get it",
+            "the running image {} may have been built with {}. Files that git ignores are no \
+             longer sent to builds",
             build.title(),
             names.join(", ")
         );

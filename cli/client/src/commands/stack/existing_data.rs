@@ -9,8 +9,8 @@ use super::objects::warn;
 use crate::args::stack::DeployArgs;
 use crate::client::Client;
 use crate::error::{CliError, Result};
-use shoal_model::error::escaped;
-use shoal_model::project_files::PATH_LABEL;
+use shoal_model::primitives::error::escaped;
+use shoal_model::storage::uploaded_mount::PATH_LABEL;
 use shoal_wire::docker::mount::{Mount, MountType};
 use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::from_docker::{
@@ -130,7 +130,7 @@ pub(super) async fn find(client: &Client, loaded: &Loaded) -> Result<ExistingDat
         let all = service.spec.task_template.container_spec.mounts.iter();
         for mount in all.filter(|mount| is_plain_volume(mount) && !mount.source.contains("{{")) {
             let relative = mount.volume_options.labels.get(PATH_LABEL);
-            let path = relative.map(|path| shoal_tree::normal(&loaded.folder.join(path)));
+            let path = relative.map(|path| shoal_tree::normal(&loaded.directory.join(path)));
             mounts.push(WantedVolume {
                 name: mount.source.clone(),
                 service: service.name.clone(),
@@ -163,22 +163,25 @@ pub(super) fn describe(data: &UnadoptedData) -> String {
     let UnadoptedData { volume, node, kind, path, in_use, has_writer, newer } = data;
     let adopt = format!("shoal volume adopt {volume} --node {node}");
     let what = match (kind, path) {
-        (DataKind::Folder, _) if *in_use => {
-            "Docker runs on its data. To move in with it, add --from-docker".to_owned()
+        (DataKind::Directory, _) if *in_use => {
+            "a Docker container is using its data. To migrate with that data, add --from-docker"
+                .to_owned()
         }
-        (DataKind::Folder, _) if *has_writer => {
-            "a container of Docker writes its data. Stop that, or move in with --from-docker and \
+        (DataKind::Directory, _) if *has_writer => {
+            "a Docker container is writing its data. Stop it, or migrate with --from-docker and \
              the name that `docker compose ls` shows"
                 .to_owned()
         }
-        (DataKind::Folder, Some(path)) if *newer => format!(
-            "Docker has used {path} since the move, and the volume lacks what it wrote. Add \
+        (DataKind::Directory, Some(path)) if *newer => format!(
+            "Docker has used {path} since the migration, and the volume lacks what it wrote. Add \
              --from-docker, or if the containers are gone, run `{adopt} --from {path}`"
         ),
-        (DataKind::Folder, Some(path)) => {
+        (DataKind::Directory, Some(path)) => {
             format!("{path} has data. To take a copy, run `{adopt} --from {path}`")
         }
-        (DataKind::Folder, None) => "Docker has data for it, which an admin can adopt".to_owned(),
+        (DataKind::Directory, None) => {
+            "Docker has data for it, which an admin can adopt".to_owned()
+        }
         (DataKind::Volume | DataKind::StampedVolume, _) => {
             format!("a local volume of that name has data. To use it, run `{adopt}`")
         }

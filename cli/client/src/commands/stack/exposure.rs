@@ -1,6 +1,6 @@
-//! Keeps out of a build's context what is no part of the commit: git's own files, the litter of
-//! tools, and the secrets and env files that git lacks. `COPY . .` would put them into the image,
-//! and so onto the disks of the nodes, and each laptop would build another image.
+//! Excludes from a build context what is not part of the commit: git's own files, temporary files
+//! of tools, and untracked secrets and env files. `COPY . .` would put them into the image, and so
+//! onto the disks of the nodes, and each laptop would build a different image.
 
 use super::files::Loaded;
 use super::litter::is_litter;
@@ -36,8 +36,9 @@ pub(super) struct EnvFiles {
     pub(super) withheld: Vec<PathBuf>,
 }
 
-/// Decides how to send the context. What the Dockerfile or an exception in `.dockerignore` names is
-/// sent. So is everything in Swarm's dialect, where a stack may always have relied on it.
+/// Decides which files of the build context are sent. Files that the Dockerfile or an exception in
+/// `.dockerignore` names are always sent. With Swarm's defaults everything is sent, because an
+/// existing stack may rely on that.
 pub(super) fn filter(context: &LocalContext, loaded: &Loaded) -> Exposure {
     let dockerfile = String::from_utf8_lossy(&context.dockerfile);
     let lines = dockerfile.lines().filter(|line| !line.trim_start().starts_with('#'));
@@ -141,7 +142,7 @@ fn notes(context: &LocalContext, left_out: &[PathBuf], sent: &[PathBuf]) -> Vec<
 fn with_copies(files: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
     let targets = Vec::from_iter(files.iter().filter_map(|file| file.canonicalize().ok()));
     let copies = files.iter().chain(&targets).flat_map(|file| {
-        let beside = file.parent().and_then(|folder| folder.read_dir().ok());
+        let beside = file.parent().and_then(|directory| directory.read_dir().ok());
         let beside = beside.into_iter().flatten().flatten().map(|entry| entry.path());
         beside.filter(move |other| is_named_as_copy(other, file))
     });
@@ -167,7 +168,7 @@ fn is_named_as_copy(path: &Path, original: &Path) -> bool {
         && words.iter().all(|word| COPY_WORDS.split(' ').any(|known| known == *word))
 }
 
-/// Whether the path is one of the private `files`, or a folder with nothing else in it.
+/// Whether the path is one of the private `files`, or a directory with nothing else in it.
 fn is_private(path: &Path, files: &BTreeSet<PathBuf>) -> bool {
     files.contains(path)
         || path.read_dir().is_ok_and(|all| all.flatten().all(|it| files.contains(&it.path())))
@@ -183,8 +184,20 @@ fn ignored_by_git(context: &LocalContext, private_files: &BTreeSet<PathBuf>) -> 
             && !is_private(&context.dir.join(name), private_files)
             && !context.rules.excludes(name.as_bytes()).unwrap_or(false)
     };
-    let names = listing.split_terminator('\0').map(|name| name.trim_end_matches('/'));
-    names.filter(is_stray).map(PathBuf::from).collect()
+    ignored_paths(&listing).into_iter().filter(is_stray).map(PathBuf::from).collect()
+}
+
+/// Git also lists a directory that it does not ignore, before its content, if it ignores all of
+/// that. Only the content counts then, because other rules may keep it out.
+fn ignored_paths(listing: &str) -> Vec<&str> {
+    let mut names = listing.split_terminator('\0').peekable();
+    let mut paths = Vec::new();
+    while let Some(name) = names.next() {
+        if !(name.ends_with('/') && names.peek().is_some_and(|next| next.starts_with(name))) {
+            paths.push(name.trim_end_matches('/'));
+        }
+    }
+    paths
 }
 
 pub(super) fn listed(paths: &[PathBuf]) -> String {
@@ -199,6 +212,12 @@ pub(super) fn listed(paths: &[PathBuf]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directory_that_only_holds_ignored_files_is_not_ignored_itself() {
+        let listing = ["a", "a.log", "dist/", "sub/", "sub/.envs/", ""].join("\0");
+        assert_eq!(ignored_paths(&listing), ["a", "a.log", "dist", "sub/.envs"]);
+    }
 
     #[test]
     fn a_copy_of_a_private_file_is_known_by_its_name() {

@@ -1,4 +1,4 @@
-//! Gives the user's files and variables to the conversion.
+//! Supplies the user's files and variables to the Compose converter.
 
 use super::objects::{check_name, warn};
 use super::project::{Paths, StoredFiles};
@@ -30,9 +30,9 @@ pub(super) struct Loaded {
     pub(super) stack: Stack,
     /// The resolved file, without the data of secrets.
     pub(super) file: String,
-    /// The folder of the first Compose file.
-    pub(super) folder: PathBuf,
-    /// The files outside of that folder that were read because the Compose files name them.
+    /// The directory of the first Compose file.
+    pub(super) directory: PathBuf,
+    /// The files outside of that directory that were read because the Compose files name them.
     pub(super) foreign_files: BTreeSet<PathBuf>,
     /// The files of the secrets, and the env files.
     pub(super) private_files: BTreeSet<PathBuf>,
@@ -114,8 +114,8 @@ fn load(
     // write it into `x-paths`, whose keys take no variables.
     project.bound_paths().iter().for_each(|path| mask.spare(&path.name));
     masking::install((!args.wait.show_values).then(|| mask.clone()));
-    let folder = folder_of(&input);
-    let paths = Paths::settle(&mut project, (name, basis, stored_files), &folder, args)?;
+    let directory = directory_of(&input);
+    let paths = Paths::settle(&mut project, (name, basis, stored_files), &directory, args)?;
     let stack = compose::convert(&project, name, basis, true);
     let stack = stack.inspect_err(|_| project.warnings().iter().for_each(warn))?;
     let taken = project.taken(&stack)?;
@@ -125,14 +125,14 @@ fn load(
     let named: Vec<_> = files.iter().chain(&flags.env_file).map(|path| real(path)).collect();
     let mut foreign_files: BTreeSet<_> =
         reader.known.borrow().keys().map(|path| real(path)).collect();
-    foreign_files.retain(|path| !path.starts_with(&folder) && !named.contains(path));
+    foreign_files.retain(|path| !path.starts_with(&directory) && !named.contains(path));
     let file = project.to_yaml_without_secrets();
     let private_files = project.private_files();
     Ok((
         Loaded {
             stack,
             file,
-            folder,
+            directory,
             foreign_files,
             private_files,
             paths,
@@ -172,7 +172,7 @@ fn files_to_deploy(input: &Input<'_>, supply: Supply<'_>) -> Result<Vec<PathBuf>
 /// What the cluster says about the stack, which need not exist.
 pub(super) async fn basis(client: &Client, name: &str) -> Result<StackBasis> {
     match client.v1(&BASIS, &[name]).send().await {
-        // A daemon before 0.3.0 lacks the route, and knows only Swarm's dialect.
+        // A daemon before 0.3.0 lacks this endpoint, and knows only Swarm's defaults.
         Err(error) if error.is_not_found() => Ok(StackBasis::default()),
         answer => answer,
     }
@@ -197,14 +197,14 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
         );
     }
     converted.transpose()?;
-    let folder = folder_of(&input);
-    if folder != real(&input.dir)
+    let directory = directory_of(&input);
+    if directory != real(&input.dir)
         && project.travels(&StackBasis::of_new_stack())
         && !project.bound_paths().is_empty()
     {
         warn(format!(
-            "relative binds start at `{}`: deploy this output from there",
-            folder.display()
+            "relative bind mounts are resolved from `{}`: deploy this output from there",
+            directory.display()
         ));
     }
     print(&project.to_yaml()?)
@@ -214,8 +214,8 @@ pub(crate) fn config(args: &ConfigArgs) -> Result<()> {
 pub(crate) struct Found {
     /// The Compose files, as messages show them.
     pub(crate) names: Vec<String>,
-    /// The folder of the first of them.
-    pub(crate) folder: PathBuf,
+    /// The directory of the first Compose file.
+    pub(crate) directory: PathBuf,
     pub(crate) heading: Result<compose::Heading>,
     /// Whether the files may have targets, even if they can't be understood.
     pub(crate) mentions_targets: bool,
@@ -233,7 +233,7 @@ pub(crate) fn find(flags: &FileFlags) -> Result<Found> {
     let mut texts = files.iter().filter_map(|path| read(path).ok());
     Ok(Found {
         names: files.iter().map(shown).collect(),
-        folder: folder_of(&input),
+        directory: directory_of(&input),
         heading: compose::heading(&input).map_err(CliError::from),
         mentions_targets: texts.any(|text| String::from_utf8_lossy(&text).contains("x-targets")),
     })
@@ -244,8 +244,8 @@ fn choose_files(input: &mut Input<'_>) -> Result<Vec<PathBuf>> {
     if !input.files.is_empty() {
         return Ok(input.files.to_vec());
     }
-    // The `.env` of the working directory may name files in another folder, and its variables are
-    // meant for those.
+    // The `.env` of the working directory may name files in another directory, and its variables
+    // are meant for those.
     input.variables = compose::variables(input)?;
     discovery::files(&input.dir, &input.variables)
 }
@@ -257,8 +257,8 @@ fn load_named<'a>(input: &mut Input<'a>) -> Result<Project<'a>> {
     Ok(compose::load(input)?)
 }
 
-/// The real path of the folder of the first file.
-fn folder_of(input: &Input<'_>) -> PathBuf {
+/// The real path of the directory of the first file.
+fn directory_of(input: &Input<'_>) -> PathBuf {
     let first = input.dir.join(input.files.first().cloned().unwrap_or_default());
     real(&first.with_file_name(""))
 }
@@ -301,7 +301,7 @@ impl Reader {
 }
 
 fn check_link(dir: &Path, file: &Path) -> io::Result<()> {
-    // A folder of that name is skipped, wherever it is.
+    // A directory with that name is skipped at any depth.
     if file.is_dir() {
         return Ok(());
     }

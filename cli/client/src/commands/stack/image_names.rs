@@ -1,7 +1,8 @@
-//! Gives the images that a stack builds names of that stack, unless an admin deploys it.
+//! Renames the images that a stack builds into that stack's own namespace, unless an admin deploys
+//! it.
 //!
-//! The daemon lets others build under no other name. So a file works unchanged for everybody, and
-//! under any stack's name.
+//! The daemon lets non-admins build only under such names. The renaming lets a file work unchanged
+//! for everybody, and under any stack's name.
 
 use super::images::exists;
 use super::objects;
@@ -10,8 +11,8 @@ use crate::commands::build::name_in_stack;
 use crate::error::{CliError, Result};
 use futures_util::future::join_all;
 use shoal_compose::{LABEL_IMAGE, Pull, Service, Stack};
-use shoal_model::reference::Reference;
-use shoal_model::stack_images::stack_of;
+use shoal_model::image::reference::Reference;
+use shoal_model::image::stack_images::stack_of;
 use shoal_wire::docker::mount::MountType;
 use std::collections::BTreeMap;
 
@@ -47,8 +48,8 @@ fn check_admins_names(stack: &Stack) -> Result<()> {
             tags.find(|tag| Reference::parse(tag).is_ok_and(|it| stack_of(&it).is_some()))
         {
             return Err(CliError::Refused(format!(
-                "{}: `{tag}` is a name for the builds of deployers: give the image another. If a \
-                 variable gives it, `shoal env ls` and `shoal audit` show where that is from",
+                "{}: `{tag}` is reserved for builds by deployers: give the image another name. If \
+                 a variable sets it, `shoal env ls` and `shoal audit` show where that is from",
                 service.place
             )));
         }

@@ -1,5 +1,5 @@
-//! Leaves out the builds whose results run already, so that the same commit changes nothing,
-//! whoever deploys it and whatever the builders have in their caches.
+//! Skips the builds whose images are already running, so that deploying the same commit changes
+//! nothing, whoever deploys it and whatever the builders have in their caches.
 
 use super::builds::DueBuild;
 use super::images::{is_pin_of, local_id, set_image};

@@ -1,5 +1,5 @@
-//! Tells which of the files that git ignores are no input of a build. Any other, such as `dist`,
-//! may be the result of the user's own build step.
+//! Identifies the git-ignored files that are not inputs of a build, such as editor and cache files.
+//! Any other ignored file, such as `dist`, may be the result of the user's own build step.
 
 use std::path::Path;
 

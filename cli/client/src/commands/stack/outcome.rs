@@ -74,7 +74,8 @@ pub(super) fn of_canary(stack: &str, status: &StackStatus, services: &[Service])
     // The first canary that is promoted takes the others with it.
     let next = match canaries.filter_map(|service| service.spec.shoal.promote_after_ms).min() {
         Some(wait_ms) => format!(
-            "It promotes itself after {:?}, once it has had enough requests and is no worse. To decide sooner",
+            "It is promoted automatically after {:?}, once it has had enough requests and is no \
+             worse than the stable version. To decide sooner",
             Duration::from_millis(wait_ms)
         ),
         None => "Next".to_owned(),
@@ -131,7 +132,7 @@ fn next_steps(stack: &str, status: &StackStatus) -> String {
         first_failed.filter(|_| !is_rolled_back(status)).map(|service| &service.name);
     let mut text = match status.rollback_cause.as_ref().or(first_failed) {
         Some(name) => {
-            format!("Next: find the fault with `shoal svc logs {name}`, and deploy again.\n")
+            format!("Next: find the cause with `shoal svc logs {name}`, and deploy again.\n")
         }
         None => "Next: deploy again.\n".to_owned(),
     };

@@ -1,8 +1,8 @@
-//! Finds out what a release is called. Only the client runs `git`: the daemon never sees the
-//! repository.
+//! Determines the commit, branch and message of a release. Only the client runs `git`: the daemon
+//! never sees the repository.
 
 use crate::connection::config::variable;
-use shoal_model::release::Release;
+use shoal_model::stack::release::Release;
 use shoal_wire::v1::stack as wire;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -29,10 +29,11 @@ const BRANCH_VARIABLES: [&str; 9] = [
     "GIT_BRANCH",
 ];
 
-/// The release of what is in `folder` now. What can't be found out stays empty, and never stops a
-/// deployment.
-pub(super) fn of_folder(folder: &Path, message: Option<&str>) -> wire::Release {
-    let status = git(folder, &["status", "--porcelain=v2", "--branch", "--untracked-files=normal"]);
+/// The release of what is in `directory` now. What can't be found out stays empty, and never stops
+/// a deployment.
+pub(super) fn of_directory(directory: &Path, message: Option<&str>) -> wire::Release {
+    let status =
+        git(directory, &["status", "--porcelain=v2", "--branch", "--untracked-files=normal"]);
     let mut release = status.as_deref().map(from_status).unwrap_or_default();
     if release.commit.is_empty() {
         release.commit = first_set(&COMMIT_VARIABLES);
@@ -40,7 +41,7 @@ pub(super) fn of_folder(folder: &Path, message: Option<&str>) -> wire::Release {
     if release.branch.is_empty() && !release.commit.is_empty() {
         release.branch = first_set(&BRANCH_VARIABLES);
     }
-    let subject = || git(folder, &["log", "-1", "--no-show-signature", "--format=%s"]);
+    let subject = || git(directory, &["log", "-1", "--no-show-signature", "--format=%s"]);
     release.message = message.map(str::to_owned).or_else(subject).unwrap_or_default();
     let Release { commit, branch, is_dirty, message, stamps } = release.bounded();
     wire::Release { commit, branch, dirty: is_dirty, message, stamps }
@@ -78,11 +79,11 @@ fn first_set(names: &[&str]) -> String {
 }
 
 /// The output of a command that has succeeded.
-fn git(folder: &Path, arguments: &[&str]) -> Option<String> {
+fn git(directory: &Path, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new("git");
     // Without these, a look at the status may write the index and start a monitor.
     command.args(["--no-optional-locks", "-c", "core.fsmonitor="]).args(arguments);
-    let output = command.current_dir(folder).stdin(Stdio::null()).output().ok()?;
+    let output = command.current_dir(directory).stdin(Stdio::null()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 

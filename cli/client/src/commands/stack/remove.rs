@@ -150,8 +150,8 @@ async fn name_remaining_data(client: &Client, stack: &str, before: &[Volume]) ->
         let name = &volume.name;
         warn(harmless(&format!(
             "volume `{name}` stays on node `{}`, because something else uses it, or it has data \
-             that the preview did not make. To delete it, use `shoal volume rm --cluster {name}`, \
-             and then `shoal volume rm {name}` on that node",
+             that the preview did not create. To delete it, use `shoal volume rm --cluster \
+             {name}`, and then `shoal volume rm {name}` on that node",
             volume.node
         )));
     }

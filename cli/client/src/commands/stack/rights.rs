@@ -9,7 +9,7 @@ use super::images;
 use crate::args::build::BuildArgs;
 use crate::spec::parse;
 use shoal_model::access::allowance::WayToRoot;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::docker::mount::{Mount, MountType};
 use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::{ContainerSpec, SeccompMode};
@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 /// One line for each right, below a heading; empty if there is none.
 pub(super) fn of_stack(loaded: &Loaded) -> String {
-    let Loaded { stack, folder, foreign_files, .. } = loaded;
+    let Loaded { stack, directory, foreign_files, .. } = loaded;
     let read = |path: &PathBuf| format!("the files read {} on this machine", path.display());
     let mut lines: Vec<_> = foreign_files.iter().map(read).collect();
     let on_lan = stack.networks.iter().filter(|network| network.is_on_lan());
@@ -28,7 +28,7 @@ pub(super) fn of_stack(loaded: &Loaded) -> String {
         let rights = of_service(service.spec.clone());
         lines.extend(rights.iter().map(|right| format!("service {}: {right}", service.name)));
         if let Some(build) = &service.build {
-            let rights = of_build(&images::arguments(build), folder);
+            let rights = of_build(&images::arguments(build), directory);
             lines.extend(
                 rights.iter().map(|right| format!("build of {}: {right}", service.image())),
             );
@@ -81,10 +81,10 @@ fn of_mount(mut mount: Mount) -> Option<String> {
     Some(format!("mounts {source} of its node, {access}{note}"))
 }
 
-/// A context inside the stack's own `folder` is no special right.
-fn of_build(args: &BuildArgs, folder: &Path) -> Vec<String> {
+/// A context inside the stack's own `directory` is no special right.
+fn of_build(args: &BuildArgs, directory: &Path) -> Vec<String> {
     let context = resolved(&args.context);
-    let is_own = shoal_tree::normal(Path::new(&context)).starts_with(folder);
+    let is_own = shoal_tree::normal(Path::new(&context)).starts_with(directory);
     let mut rights = Vec::from_iter((!is_own).then(|| format!("reads the context {context}")));
     let mut each = |what: &str, values: &[String]| {
         rights.extend(values.iter().map(|value| format!("{what} {value}")));

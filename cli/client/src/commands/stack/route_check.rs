@@ -69,7 +69,7 @@ pub(super) async fn broken(
         if !std::mem::take(&mut is_first) {
             update(&mut probes, probe(client, stack).await.unwrap_or_default());
         }
-        let broken = judge(before, &probes);
+        let broken = evaluate(before, &probes);
         let awaited = broken.iter().find(|it| began.elapsed() < it.patience());
         let Some(awaited) = awaited else { return Ok(Look::Done(broken)) };
         if began.elapsed() >= ERROR_LASTS && !std::mem::replace(&mut is_explained, true) {
@@ -87,7 +87,7 @@ fn update(probes: &mut Vec<RouteProbe>, round: Vec<RouteProbe>) {
     probes.extend(round);
 }
 
-fn judge(before: &Baseline, probes: &[RouteProbe]) -> Vec<Broken> {
+fn evaluate(before: &Baseline, probes: &[RouteProbe]) -> Vec<Broken> {
     let is_error = |probe: &RouteProbe| probe.status.is_none_or(|status| status >= 500);
     let is_served = |probe: &RouteProbe| probe.status.is_some_and(|status| status < 400);
     let path = |probe: &RouteProbe| probe.route.split_once('/').map(|(_, path)| path.to_owned());
@@ -159,7 +159,7 @@ mod tests {
         for (round, broken) in [("", 1), ("b=200", 1), ("a=200", 0)] {
             let mut all = probes("a=500 b=200");
             update(&mut all, probes(round));
-            assert_eq!(judge(&Baseline::Irrelevant, &all).len(), broken, "{round}");
+            assert_eq!(evaluate(&Baseline::Irrelevant, &all).len(), broken, "{round}");
         }
     }
 
@@ -178,10 +178,10 @@ mod tests {
             ("", "a=400 b=403", ""),
             ("", "a=200 a/socket=400", ""),
         ] {
-            let broken = judge(&Baseline::Known(probes(before)), &probes(after));
+            let broken = evaluate(&Baseline::Known(probes(before)), &probes(after));
             let mark = |it: &Broken| it.probe.route.clone() + if it.is_new { "!" } else { "" };
             assert_eq!(Vec::from_iter(broken.iter().map(mark)).join(" "), expected, "{after}");
         }
-        assert!(!judge(&Baseline::Unknown, &probes("a=500"))[0].is_new);
+        assert!(!evaluate(&Baseline::Unknown, &probes("a=500"))[0].is_new);
     }
 }

@@ -7,11 +7,11 @@ use crate::args::build::BuildArgs;
 use crate::checkout::ContextFilter;
 use crate::commands::build_context::LocalContext;
 use shoal_compose::Build;
-use shoal_model::digest::Digest;
-use shoal_model::hash::sha256;
-use shoal_model::reference::Reference;
-use shoal_model::release::STAMP_BYTES;
-use shoal_model::stack_images::name_in;
+use shoal_model::image::digest::Digest;
+use shoal_model::image::hash::sha256;
+use shoal_model::image::reference::Reference;
+use shoal_model::image::stack_images::name_in;
+use shoal_model::stack::release::STAMP_BYTES;
 use std::collections::BTreeSet;
 
 /// The sources of one build. They are unknown if its context is remote, or can't be read, which the
@@ -103,14 +103,14 @@ fn digest(
     let mut files = vec![of_files(BuildArgs { filter: Some(filter.clone()), ..arguments(build) })?];
     for (name, place) in contexts {
         let whole = ContextFilter { left_out: Vec::new(), omits_git: false, ..filter.clone() };
-        let folder = BuildArgs {
+        let directory = BuildArgs {
             context: place.clone(),
             dockerfile: Some(String::new()),
             filter: Some(whole),
             ..BuildArgs::default()
         };
         let is_image = place.starts_with("docker-image://");
-        files.extend([name.clone(), if is_image { place.clone() } else { of_files(folder)? }]);
+        files.extend([name.clone(), if is_image { place.clone() } else { of_files(directory)? }]);
     }
     // An admin and a deployer give one image different names, so each tag is converted to its name
     // in the stack before it is hashed.

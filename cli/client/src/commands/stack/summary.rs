@@ -11,8 +11,8 @@ use crate::error::{CliError, Result};
 use crate::render::human;
 use crate::wait::retry;
 use shoal_model::Timestamp;
-use shoal_model::error::escaped;
-use shoal_model::quote::with_quote;
+use shoal_model::primitives::error::escaped;
+use shoal_model::primitives::quote::with_quote;
 use shoal_wire::docker::route::RouteTls;
 use shoal_wire::docker::service::Service;
 use shoal_wire::v1::route::{ROUTES, RouteStatus, RoutesQuery};
@@ -83,7 +83,7 @@ pub(super) async fn show(
         return Err(CliError::NotConverged(broken_routes(stack, &status, &heading, &broken)));
     }
     for route in &broken {
-        objects::warn(format!("this deployment has not repaired {route}"));
+        objects::warn(format!("this deployment has not fixed {route}"));
     }
     if flags.quiet {
         return Ok(());
@@ -132,9 +132,9 @@ fn broken_routes(stack: &str, status: &StackStatus, heading: &str, broken: &[Bro
     )
 }
 
-/// What ails the services that the deployment has not changed, and so may not have waited for, and
-/// the requests of `all` its services that have failed since it `began`. An older condition about
-/// requests is left out, because it outlasts the release that mends it by some seconds.
+/// The problems of the services that the deployment has not changed, and so may not have waited
+/// for, and the failed requests of `all` its services since it `began`. An older condition about
+/// requests is left out, because it lasts some seconds longer than the release that fixes it.
 fn outages(
     conditions: &[Condition],
     (all, began): (&[String], Option<Timestamp>),
@@ -152,12 +152,13 @@ fn outages(
     lines.collect()
 }
 
-/// The warning for a rollback that has changed no service. That happens after a release that has
-/// gone back by itself, and the fault that the user wanted to undo is then still there.
+/// The warning for a rollback that has changed no service. That happens after a release that was
+/// rolled back automatically, and the problem that the user wanted to undo is then still there.
 fn idle_rollback(stack: &str, status: &StackStatus, outcome: &Outcome) -> Option<String> {
     let number = status.versions.last()?.restores?;
     let is_idle = outcome.unchanged_services.len() >= status.services.len();
-    (is_idle && status.pruned.is_empty()).then(|| {
+    // An unchanged deployment after a rollback keeps that version, and is no rollback itself.
+    (is_idle && !outcome.is_repeated && status.pruned.is_empty()).then(|| {
         format!(
             "the rollback to version {number} has changed no service. To go further back, choose a \
              version from `shoal stack history {stack}`, and give it to `--to`"
@@ -243,6 +244,8 @@ mod tests {
             let outcome =
                 Outcome { deployment_id: String::new(), is_repeated: false, unchanged_services };
             assert_eq!(idle_rollback("shop", &status, &outcome).is_some(), warns);
+            let repeated = Outcome { is_repeated: true, ..outcome };
+            assert_eq!(idle_rollback("shop", &status, &repeated), None);
         }
     }
 

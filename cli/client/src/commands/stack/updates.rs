@@ -1,5 +1,5 @@
-//! The news about a deployment. The daemon sends them in one stream, so that waiting costs no round
-//! trips.
+//! Progress updates of a deployment. The daemon sends them in one stream, so that waiting costs no
+//! round trips.
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
@@ -77,7 +77,7 @@ impl<'a> Updates<'a> {
 async fn open(client: &Client, stack: &str) -> Result<(StackUpdate, Lines)> {
     let mut lines: Lines = client.v1(&WATCH_STACK, &[stack]).raw().json_lines().await?;
     let first = lines.next().await;
-    let first =
-        first.ok_or_else(|| CliError::Protocol("the watch has ended at once".to_owned()))?;
+    let first = first
+        .ok_or_else(|| CliError::Protocol("the status stream ended immediately".to_owned()))?;
     Ok((first?, lines))
 }

@@ -1,4 +1,5 @@
-//! What a deployment asks and says about the stack's variables. It only ever names them.
+//! The prompts and messages of a deployment about the stack's variables. They show names, and never
+//! values.
 
 use super::consent;
 use super::objects::warn;
@@ -140,9 +141,9 @@ pub(super) fn note_for_failure(stored: &StackVariables, taken: &Taken) -> Option
     let names = listed(new.chain(pending.map(|variable| &variable.key)).map(|key| &key.name));
     (!names.is_empty() && stored.current.is_some()).then(|| {
         format!(
-            "The new values of {names} stay stored, also after a rollback, and whoever deploys \
-             next gets them. If one is wrong, correct it with `shoal env set` and deploy, or use \
-             `shoal rollback --restore-secrets`."
+            "The new values of {names} stay stored, also after a rollback, and the next \
+             deployment uses them. If one is wrong, correct it with `shoal env set` and deploy, \
+             or use `shoal rollback --restore-secrets`."
         )
     })
 }
@@ -171,7 +172,7 @@ fn what_to_keep(stack: &Stack, clone_finds_stack: bool) -> String {
     let builds = stack.services.iter().filter_map(|service| service.build.as_ref());
     let of_builds = listed(builds.flat_map(|build| &build.secrets).map(|(id, _)| id));
     if !of_builds.is_empty() {
-        text += &format!(" Each computer that deploys needs the secrets of builds: {of_builds}.");
+        text += &format!(" Each computer that deploys needs the build secrets: {of_builds}.");
     }
     text
 }

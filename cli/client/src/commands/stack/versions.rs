@@ -13,7 +13,7 @@ use crate::render::list::{self, ListStyle};
 use crate::wait::retry;
 use serde::Serialize;
 use shoal_model::Timestamp;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::v1::identity::Role;
 use shoal_wire::v1::stack::{
     BUILD_LOG, CONTENT, ContentQuery, Deployed, DeploymentState, ROLL_BACK, RollbackRequest,
@@ -117,7 +117,7 @@ fn changes(stack: &str, old: &StackContent, new: &StackContent) -> String {
         (!names.is_empty(), code.as_str()),
         (old.file != new.file && !is_same_template, "changed file"),
         (!changed.is_empty(), values.as_str()),
-        (old.project_files != new.project_files, "changed project files"),
+        (old.project_files != new.project_files, "changed uploaded files"),
         (old.secrets != new.secrets, "changed secrets"),
         (old.configs != new.configs, "changed configs"),
     ];
@@ -241,8 +241,8 @@ pub(super) async fn roll_back(
     }
     let broken = checked.err().and_then(|error| error.text()).map(|text| text + "\n");
     Err(CliError::NotConverged(format!(
-        "{}the rollback is not complete, because these services stay as they are:{left}\nTo take \
-         one back to the same version, repeat the command with `--include SERVICE`.",
+        "{}the rollback is not complete, because these services stay as they are:{left}\n\
+         To roll one back to the same version, repeat the command with `--include SERVICE`.",
         broken.unwrap_or_default()
     )))
 }

@@ -195,9 +195,9 @@ impl Watcher<'_> {
             _ => {
                 self.board.clear();
                 for it in waiting().filter(|_| self.detach && !self.quiet) {
-                    eprintln!("Service {} is {}; the cluster goes on", it.name, it.status);
+                    eprintln!("Service {} is {}; the deployment continues", it.name, it.status);
                 }
-                return self.verdict(&status).map(Look::Done);
+                return self.result(&status).map(Look::Done);
             }
         }
         Ok(Look::Pending)
@@ -208,7 +208,7 @@ impl Watcher<'_> {
         CliError::NotConverged(format!("stack {}: {why}", self.stack))
     }
 
-    fn verdict(&self, status: &StackStatus) -> Result<()> {
+    fn result(&self, status: &StackStatus) -> Result<()> {
         if let Some(text) = outcome::of_failure(self.stack, status) {
             return Err(CliError::NotConverged(text));
         }

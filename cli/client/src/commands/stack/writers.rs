@@ -12,8 +12,9 @@ pub(super) fn confirm(stack: &mut Stack) -> Result<()> {
     }
     for (volume, service) in stack.unconfirmed_volumes() {
         eprintln!(
-            "The replicas of {service} will all write the one volume {volume}. That suits uploads, \
-             but destroys a database. They then all run on one node, and stop when it fails."
+            "The replicas of {service} will all write the one volume {volume}. That is fine for \
+             uploads, but corrupts a database. They then all run on one node, and stop when it \
+             fails."
         );
         if !prune::confirm()? {
             return Err(CliError::Refused(format!(

@@ -7,7 +7,7 @@ use crate::args::volume::{BackupArgs, BackupFlags};
 use crate::client::Client;
 use crate::commands::print;
 use crate::error::{CliError, Result};
-use crate::render::volumes::{APPEND_ONLY, size, snapshot_id, span, verdict};
+use crate::render::volumes::{APPEND_ONLY, outcome, size, snapshot_id, span};
 use crate::wait::retry;
 use shoal_wire::docker::volume_policy::VolumePolicy;
 use shoal_wire::v1::volume::{
@@ -39,7 +39,7 @@ pub(super) async fn back_up(client: &Client, args: &BackupArgs) -> Result<()> {
         eprintln!("Volume `{name}` is backed up to {} from now on, {when}.", settings.to);
     }
     if args.accept {
-        eprintln!("The backups that are in the repository now count as those of volume `{name}`.");
+        eprintln!("The backups that are in the repository now belong to volume `{name}`.");
     }
     let hint = how_to_cancel(&args.target.volume);
     if args.check {
@@ -89,7 +89,7 @@ async fn check(client: &Client, volume: &Volume, detach: bool) -> Result<()> {
         let last = now.checks.last.as_ref().map(|check| &check.id);
         if now.checks.running.is_none() || last == Some(&request.id) {
             let what = format!("volume `{}`", now.name);
-            return print(&verdict(&now.checks, &what)?).map(Step::Done);
+            return print(&outcome(&now.checks, &what)?).map(Step::Done);
         }
         Ok(Step::Pending(held_up(now, &format!("checking the repository on {}", now.node))))
     })
@@ -139,7 +139,7 @@ async fn taken_along(client: &Client, volume: &Volume, id: &String) -> Result<Ve
         ];
         let name = &other.name;
         if other.running_backup.as_ref() == Some(id) || ended.contains(&Some(id)) {
-            eprintln!("{name}: it is backed up too, because a task writes both");
+            eprintln!("{name}: it is backed up too, because a task writes to both volumes");
             along.push(other);
         }
     }
@@ -155,7 +155,7 @@ async fn follow(client: &Client, volume: &Volume, id: &String) -> Result<()> {
         let why = match now.failed_backup.as_ref().filter(|failed| failed.id == *id) {
             Some(failed) => failed.reason.as_str(),
             None if now.running_backup.as_ref() != Some(id) => {
-                "it was given up, because the volume or its settings have changed"
+                "it was cancelled, because the volume or its settings have changed"
             }
             None => return Ok(Step::Pending(held_up(now, &format!("backing up on {}", now.node)))),
         };
@@ -176,7 +176,8 @@ fn report(volume: &Volume, made: &FinishedBackup) -> Result<()> {
     made.warning.iter().for_each(|text| eprintln!("WARNING: volume `{name}`: {text}"));
     if let Some(why) = &made.split {
         eprintln!(
-            "WARNING: volume `{name}`: the backup is not of one instant with the other volumes of its task: {why}"
+            "WARNING: volume `{name}`: the backup is not crash-consistent with the other volumes \
+             of its task: {why}"
         );
     }
     if made.append_only {

@@ -1,5 +1,5 @@
-//! After a volume has got other data or another node: waits until the services that use it serve
-//! again.
+//! After a volume was restored or moved to another node: waits until the services that use it are
+//! ready again.
 //!
 //! Only the tasks on the volume's node count, because a service's other replicas may have troubles
 //! of their own.

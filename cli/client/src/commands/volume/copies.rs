@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 const PROBLEM_MAX: Duration = Duration::from_secs(15);
 /// The command ends once a problem that the leader has named has lasted this long. It does not end
 /// at once, because the problem may stem from the previous settings.
-const VERDICT_MAX: Duration = Duration::from_secs(2);
+const OUTCOME_MAX: Duration = Duration::from_secs(2);
 
 pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
     let given = &args.target.volume;
@@ -22,7 +22,7 @@ pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
         change_policy(client, given, |it| set(it, &args.settings, given)).await?;
     let name = &before.name;
     if let Some(apart) = args.settings.apart {
-        let stands = if apart { "stands apart from" } else { "is taken at one instant with" };
+        let stands = if apart { "is independent of" } else { "is in a consistency group with" };
         print(&format!("Volume `{name}` {stands} the other volumes of its tasks.\n"))?;
     }
     if let Some(has_one) = args.settings.one_writer {
@@ -49,7 +49,8 @@ pub(super) async fn update(client: &Client, args: &UpdateArgs) -> Result<()> {
     }
     let off = if policy.copies.is_some() { "--copies 0" } else { "--snapshots=false" };
     let hint = format!(
-        "To give it up, use `shoal volume update {off} {given}`; during the conversion, first `shoal volume cancel {given}`."
+        "To turn this off, use `shoal volume update {off} {given}`; during the conversion, first \
+         `shoal volume cancel {given}`."
     );
     interruptible(wait(client, &before, policy.copies.is_some()), &hint).await
 }
@@ -64,7 +65,8 @@ fn tell_layout(volume: &Volume) -> Result<()> {
     let name = &volume.name;
     if needs_snapshots(&volume.policy) {
         print(&format!(
-            "Volume `{name}` keeps its snapshots. `shoal volume update --snapshots=false {name}` ends that.\n"
+            "Volume `{name}` keeps its snapshots. `shoal volume update --snapshots=false {name}` \
+             turns them off.\n"
         ))
     } else if volume.layout == Layout::Btrfs {
         print(&format!(
@@ -164,7 +166,7 @@ async fn wait(client: &Client, before: &Volume, has_copies: bool) -> Result<()> 
             }
             return print(&format!("Volume `{name}` is copied to {nodes}.{armed}{stop}\n")).map(Step::Done);
         };
-        let grace = if now.problem.is_some() { VERDICT_MAX } else { PROBLEM_MAX };
+        let grace = if now.problem.is_some() { OUTCOME_MAX } else { PROBLEM_MAX };
         match problem(now) {
             None => fine_at = Instant::now(),
             Some(why) if fine_at.elapsed() > grace => {

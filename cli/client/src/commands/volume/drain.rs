@@ -36,6 +36,6 @@ async fn held(client: &Client, node_id: &str) -> Result<Vec<Volume>> {
 
 pub(crate) async fn interruptible(drain: impl Future<Output = Result<()>>) -> Result<()> {
     let hint =
-        "Repeat the command to finish the drain, or give a move up with `shoal volume cancel`.";
+        "Repeat the command to finish the drain, or cancel a move with `shoal volume cancel`.";
     follow::interruptible(drain, hint).await
 }

@@ -1,5 +1,5 @@
-//! Asks the leader for a change of a volume, and watches how it is carried out. Nothing depends on
-//! the watching.
+//! Asks the leader to change a volume, and shows the progress. The operation continues even if the
+//! client exits.
 
 use crate::client::Client;
 use crate::commands::change::{Attempt, until_current};
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 /// How long a waiting command outlasts a cluster without a leader, or a restart of its daemon.
 const NO_ANSWER_MAX: Duration = Duration::from_secs(120);
-/// How long the report of an operation waits for the name of the data that was set aside.
+/// How long the report of an operation waits for the name of the retained volume.
 const ASIDE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The id of a request, which makes it safe to repeat.
@@ -43,13 +43,17 @@ pub(super) async fn interruptible<T>(
 ) -> Result<T> {
     let done = until_interrupted(work).await;
     if matches!(done, Err(CliError::Exit(INTERRUPTED))) {
-        eprintln!("\nWhat has begun goes on, and `shoal volume ls --cluster` shows it. {hint}");
+        eprintln!(
+            "\n\
+             The operation continues in the background, and `shoal volume ls --cluster` shows it. \
+             {hint}"
+        );
     }
     done
 }
 
 pub(super) fn how_to_cancel(name: &str) -> String {
-    format!("To give it up, use `shoal volume cancel {name}`.")
+    format!("To cancel it, use `shoal volume cancel {name}`.")
 }
 
 /// Applies the flags that were given. Each comes with its name and the key of its setting.
@@ -109,7 +113,7 @@ pub(crate) enum Step<T> {
 pub(crate) async fn watch<T>(
     client: &Client,
     id: &str,
-    mut judge: impl FnMut(&Volume) -> Result<Step<T>>,
+    mut evaluate: impl FnMut(&Volume) -> Result<Step<T>>,
 ) -> Result<T> {
     let mut shown = String::new();
     wait_until(Changes::watch(client, "volume", None).await, async || {
@@ -120,7 +124,7 @@ pub(crate) async fn watch<T>(
                 }
                 answer => answer.map_err(|error| goes_on(error, "shoal volume ls --cluster"))?,
             };
-        match judge(&volume)? {
+        match evaluate(&volume)? {
             Step::Done(found) => return Ok(Look::Done(found)),
             Step::Pending(text) if text.is_empty() || text == shown => {}
             Step::Pending(text) => {
@@ -141,8 +145,8 @@ pub(crate) async fn operation(client: &Client, before: &Volume, id: &str) -> Res
         }
         let Some(operation) = volume.operation.as_ref().filter(|running| running.id == id) else {
             return Err(CliError::Refused(format!(
-                "another operation on volume `{0}` has taken the place of this one: see `shoal \
-                 volume inspect --cluster {0}`",
+                "another operation on volume `{0}` has replaced this one: see `shoal volume \
+                 inspect --cluster {0}`",
                 volume.name
             )));
         };
@@ -155,7 +159,7 @@ pub(crate) async fn operation(client: &Client, before: &Volume, id: &str) -> Res
         let state = if volume.awaits_data {
             "The volume has no data: repeat the command, or use `shoal volume rm --cluster`."
         } else {
-            "The volume is as it was."
+            "The volume is unchanged."
         };
         return Err(CliError::Refused(format!("the {kind} of `{name}` failed: {why}\n{state}")));
     }

@@ -186,8 +186,8 @@ async fn ls_set_aside(client: &Client) -> Result<()> {
     let rows = list::rows(all.iter().map(volumes::set_aside_row));
     print(&format!("\n{}", list::table(&rows, volumes::SET_ASIDE_COLUMNS)))?;
     eprintln!(
-        "Data that is set aside stays until you remove it on its node with `shoal volume rm`. `shoal volume adopt \
-         VOLUME --from NAME --node NODE` makes it the volume's data again."
+        "A retained volume stays until you remove it on its node with `shoal volume rm`. `shoal \
+         volume adopt VOLUME --from NAME --node NODE` makes it the volume's data again."
     );
     Ok(())
 }

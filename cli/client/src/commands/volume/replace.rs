@@ -66,7 +66,7 @@ pub(super) async fn follow_all(
     let mut others = Vec::new();
     for other in all.iter().filter(|other| other.id != volume.id) {
         if let Some((other_id, _)) = latest(other).filter(|(_, at)| Some(*at) == began) {
-            eprintln!("{}: it is taken along, because tasks need both on one node", other.name);
+            eprintln!("{}: it is moved too, because tasks need both on one node", other.name);
             others.push((before.iter().find(|old| old.id == other.id).unwrap_or(other), other_id));
         }
     }
@@ -154,7 +154,7 @@ pub(super) async fn acknowledge(client: &Client, name: &str) -> Result<()> {
         volume.name,
         volumes::local(at)
     ))?;
-    // What older restores and failovers have set aside has nothing to do with this one.
+    // Volumes that older restores and failovers have retained are unrelated to this operation.
     let kept = volume.former.iter().filter(|former| former.kept);
     let newest = kept.clone().map(|former| former.epoch).max();
     let mut kept = kept.filter(|former| Some(former.epoch) == newest);

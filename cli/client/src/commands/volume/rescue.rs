@@ -1,4 +1,4 @@
-//! Takes a volume off a node that is being replaced, in the way that the leader has named.
+//! Moves a volume off a node that is being replaced, by the method that the leader has chosen.
 
 use super::{follow, replace, restore};
 use crate::args::volume::{

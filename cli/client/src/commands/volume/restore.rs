@@ -36,7 +36,7 @@ const COLUMNS: &[Column] = &[
     ("AGE", "Age"),
     ("SIZE", "Size"),
     ("HOST", "Host"),
-    ("STANDING", "Standing"),
+    ("STATUS", "Standing"),
 ];
 
 pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<()> {
@@ -111,7 +111,7 @@ pub(super) async fn restore(client: &Client, args: &RestoreArgs) -> Result<Vec<S
     }
     let hint = match args.new_name.as_ref().or(args.volume.as_ref()) {
         Some(name) => how_to_cancel(name),
-        None => "Repeat the command to go on waiting.".to_owned(),
+        None => "Repeat the command to continue waiting.".to_owned(),
     };
     interruptible(await_all(client, args, &before, restores), &hint).await
 }
@@ -206,7 +206,8 @@ pub(super) async fn fetch(client: &Client, args: &FetchArgs) -> Result<()> {
     };
     written.map_err(|err| match err {
         CliError::Protocol(_) => CliError::Refused(format!(
-            "`{}` broke off before its end: the repository is damaged or a connection was lost; the daemon's log says which",
+            "`{}` is incomplete: the repository is damaged or a connection was lost; the daemon's \
+             log says which",
             args.path
         )),
         other => other,

@@ -43,9 +43,9 @@ impl<'a> Names<'a> {
 }
 
 /// One line for each object, in the order of `rank`, which puts those in trouble first.
-fn ranked<T, Rank: Ord>(
+fn ranked<T, Priority: Ord>(
     all: &[T],
-    rank: impl Fn(&T) -> Rank,
+    rank: impl Fn(&T) -> Priority,
     line: impl Fn(&T) -> Line,
 ) -> Vec<Line> {
     let mut all = Vec::from_iter(all);
@@ -193,8 +193,8 @@ pub(super) fn volumes(all: &[Volume]) -> Vec<Line> {
             .flag("has-backups", volume.policy.backup.is_some())
             .with_all("last-backup", volume.last_backup.as_ref().map(|it| &it.at))
             .with_all("failed-backup", volume.failed_backup.as_ref().map(|it| &it.at))
-            .with_all("last-rehearsal", volume.last_rehearsal.as_ref().map(|it| &it.at))
-            .with_all("failed-rehearsal", volume.failed_rehearsal.as_ref().map(|it| &it.at))
+            .with_all("last-restore-test", volume.last_rehearsal.as_ref().map(|it| &it.at))
+            .with_all("failed-restore-test", volume.failed_rehearsal.as_ref().map(|it| &it.at))
             .with_all("operation", operation)
             .with_all("last-operation", last.map(|it| format!("{}@{}", word(&it.kind), it.at)))
             .flag("last-operation-failed", last.is_some_and(|it| it.error.is_some()))

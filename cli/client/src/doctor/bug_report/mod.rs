@@ -155,7 +155,7 @@ async fn ask<T>(question: impl Future<Output = Result<T>>) -> Answer<T> {
 fn why_missing(error: &CliError) -> Missing {
     let reason = match error {
         CliError::Daemon { code, .. } => match code {
-            ErrorCode::NotAManager => "only a manager knows this, and this node is none",
+            ErrorCode::NotAManager => "only a manager knows this, and this node is not one",
             ErrorCode::Unavailable => "the daemon can't answer now; the cluster may have no quorum",
             ErrorCode::PermissionDenied => "this user may not see it",
             ErrorCode::NotFound => "the daemon is too old to tell",
@@ -164,7 +164,7 @@ fn why_missing(error: &CliError) -> Missing {
         CliError::Connect { .. } => "the daemon can't be reached",
         CliError::NoManager(_) => "no manager can be reached",
         CliError::WrongServer { .. } => "another server answers at the daemon's address",
-        CliError::Denied { .. } => "only root and the group of its socket may ask the daemon",
+        CliError::Denied { .. } => "only root and the group of its socket may use the daemon",
         _ => "no answer came that this client can read",
     };
     Missing(reason.to_owned())

@@ -1,6 +1,6 @@
 //! The layout of the report: sections with one line for each object, and a bound on their size.
 
-use shoal_model::error::printable;
+use shoal_model::primitives::error::printable;
 use std::fmt::Display;
 
 /// The report has at most 16 sections, so it stays below 1 MiB.

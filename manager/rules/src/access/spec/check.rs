@@ -5,8 +5,8 @@ use super::neighbours::Neighbours;
 use crate::Failure;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::access::{Access, MissingGrant, Role};
-use shoal_model::error::printable;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::primitives::error::printable;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::{Labels, NetworkId, Service, ServiceSpec, is_named_after};
 use shoal_store::State;
@@ -14,7 +14,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-/// The most refusals in one answer. `REFUSAL_CHARS_MAX` bounds the characters of each.
+/// The maximum number of refusals in one answer. `REFUSAL_CHARS_MAX` bounds the characters of each.
 const REFUSALS_MAX: usize = 20;
 const REFUSAL_CHARS_MAX: usize = 1_000;
 
@@ -160,7 +160,7 @@ impl<'a> Check<'a> {
         self.has_remedy = false;
     }
 
-    /// Refuses what no grant and no allowance opens. `what` completes "only an admin can".
+    /// Refuses what no grant or exception allows. `what` completes "only an admin can".
     pub(super) fn admins_only(&mut self, is_set: bool, field: &str, what: impl Display) {
         if is_set {
             self.refuse(field, format_args!("only an admin can {what}"));

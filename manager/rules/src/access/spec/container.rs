@@ -1,12 +1,12 @@
 //! The containers of a service: what they may do on their nodes.
 
 use super::check::Check;
-use crate::images;
+use crate::access::images;
 use shoal_model::ContainerSpec;
-use shoal_model::container::{CAPABILITIES, Capability, sysctl_path};
-use shoal_model::mount::ImageMount;
-use shoal_model::one_off::{OneOffSpec, VolumeAccess};
+use shoal_model::spec::container::{CAPABILITIES, Capability, sysctl_path};
+use shoal_model::spec::mount::ImageMount;
 use shoal_model::spec::{DnsConfig, Healthcheck, LogDriver, Ulimit};
+use shoal_model::task::one_off::{OneOffSpec, VolumeAccess};
 
 /// The capabilities that every container has by default. A file may drop all capabilities, and add
 /// some of these again.
@@ -164,7 +164,7 @@ impl Check<'_> {
         sysctls.keys().for_each(|key| self.sysctl(key));
         cap_add.iter().for_each(|name| self.capability(name));
         ulimits.iter().for_each(|limit| self.ulimit(limit));
-        let what = "make the kernel end other programs first: use 0 or more";
+        let what = "make the kernel kill other processes first: use 0 or more";
         self.admins_only(*oom_score_adj < 0, "OomScoreAdj", what);
         let what = "give a container more than the usual weight of 1024";
         self.admins_only(*cpu_shares > CPU_SHARES_DEFAULT, "Shoal.CpuShares", what);

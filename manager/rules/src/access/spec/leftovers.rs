@@ -63,8 +63,8 @@ pub(crate) fn is_privileged(state: &State, stack: &str, spec: &ServiceSpec) -> b
     !check.refusals.is_empty()
 }
 
-/// A stamp is a deployer's word that an image was built from certain sources. It counts only while
-/// that deployer could deploy any image anyway. Without it, an admin's client builds again.
+/// A source hash is a deployer's claim that an image was built from certain sources. It counts only
+/// while that deployer could deploy any image anyway. Without it, an admin's client builds again.
 pub fn drop_void_stamps(state: &State, stack: &str, versions: &mut [StackVersion]) {
     let is_closed = LazyCell::new(|| is_locked(state, stack));
     let is_void =
@@ -72,7 +72,7 @@ pub fn drop_void_stamps(state: &State, stack: &str, versions: &mut [StackVersion
     let mut seen = BTreeSet::new();
     let mut void = BTreeSet::new();
     for version in versions {
-        // Later versions only repeat the stamps of the images that they keep.
+        // Later versions only repeat the source hashes of the images that they keep.
         for stamp in &version.release.stamps {
             if seen.insert(stamp.clone()) && deployer_of(version).is_some_and(is_void) {
                 void.insert(stamp.clone());

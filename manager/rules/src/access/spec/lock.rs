@@ -1,8 +1,9 @@
-//! A stack to which an admin has given more than the list allows is locked for its deployers.
+//! Locked stacks: if an admin has given a stack settings that deployers may not use, its deployers
+//! can't change it.
 //!
 //! They would get those rights by a command in its container, but also by a config that it reads, a
 //! volume that it shares, or a failure that rolls it back. So the whole stack is locked, for as
-//! long as such a spec runs or can come back by itself.
+//! long as such a spec runs or can be restored automatically.
 
 use super::check::{Check, Occasion};
 use crate::Failure;
@@ -20,7 +21,7 @@ use std::collections::BTreeSet;
 pub(crate) fn unlocked(state: &State, stack: &str) -> Result<(), Failure> {
     let mut check = Check::on(Occasion::Stored, state, stack);
     add_stack(&mut check);
-    verdict(&check)
+    outcome(&check)
 }
 
 /// The locked stacks among those that `access` may deploy, each with its first reason.
@@ -46,7 +47,7 @@ pub(crate) fn enterable(state: &State, stack: &str, task: &Task) -> Result<(), F
     let mut check = Check::on(Occasion::Stored, state, stack);
     add_stack(&mut check);
     add_task(&mut check, task);
-    verdict(&check)
+    outcome(&check)
 }
 
 /// Whether the task is one of the stack, and has nothing that its deployers may not set.
@@ -123,7 +124,7 @@ fn add_task(check: &mut Check<'_>, task: &Task) {
     check.task(&task.spec, &task.service_name);
 }
 
-fn verdict(check: &Check<'_>) -> Result<(), Failure> {
+fn outcome(check: &Check<'_>) -> Result<(), Failure> {
     let Some(reason) = check.refusals.first() else { return Ok(()) };
     let stack = check.stack;
     let message = format!(

@@ -1,11 +1,11 @@
-//! Mounts: no path of a node, by whichever kind of mount it is asked for.
+//! Checks that a deployer mounts no host path, with any type of mount.
 
 use super::check::Check;
 use shoal_model::access::allowance::{Allowed, bind_path};
-use shoal_model::mount::{MountOptions, Submounts, is_tmpfs_flag};
-use shoal_model::project_files::PATH_LABEL;
+use shoal_model::spec::mount::{MountOptions, Submounts, is_tmpfs_flag};
 use shoal_model::spec::{Mount, MountKind};
 use shoal_model::stack::PREVIEW_LABEL;
+use shoal_model::storage::uploaded_mount::PATH_LABEL;
 use shoal_model::volume::sharing;
 
 const FIELD: &str = "Mounts";

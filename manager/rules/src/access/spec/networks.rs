@@ -17,8 +17,8 @@ const FIELD: &str = "Networks";
 /// The options that an overlay acts on.
 const OPTIONS: [&str; 3] = ["com.docker.network.driver.mtu", "encrypted", "mtu"];
 
-/// The most overlays that a deployer can fill the default pool with. Each gets the lowest free
-/// subnet, so without a bound it could reach any subnet of the pool.
+/// The maximum number of overlays that a deployer can fill the default pool with. Each gets the
+/// lowest free subnet, so without a bound it could reach any subnet of the pool.
 pub(super) const DEFAULT_POOL_NETWORKS_MAX: usize = 250;
 
 impl Check<'_> {
@@ -57,7 +57,7 @@ impl Check<'_> {
             }
             None if task.networks.is_empty() && task.local_networks.is_empty() => self.refuse(
                 FIELD,
-                "a service without a network shares its node's bridge with strangers: give it one of the stack",
+                "a service without a network shares its node's bridge with unrelated containers: give it one of the stack's networks",
             ),
             None => {}
         }
@@ -256,7 +256,7 @@ impl Check<'_> {
         }
     }
 
-    /// A network of the nodes can lead into their LAN, so it needs an allowance even if an admin
+    /// A network of the nodes can lead into their LAN, so it needs an exception even if an admin
     /// made it for the stack.
     fn may_use_network(&self, name: &str) -> bool {
         let stored = self.state.network_by_name(name);

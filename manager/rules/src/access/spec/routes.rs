@@ -3,16 +3,16 @@
 use super::check::Check;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::access::{Access, Role};
-use shoal_model::certificate::covers;
+use shoal_model::ingress::certificate::covers;
+use shoal_model::route::options::{
+    Compression, Cors, ErrorPages, PageSource, RateLimit, RequestHeader,
+};
+use shoal_model::route::traefik::label_key;
 use shoal_model::route::{
     BackendProtocol, ForwardAuth, Host, LabelOptions, Narrowing, PathPrefix, RouteKey,
     RouteOptions, RouteSpec, RouteTls,
 };
-use shoal_model::route_options::{
-    Compression, Cors, ErrorPages, PageSource, RateLimit, RequestHeader,
-};
 use shoal_model::secret::SecretKind;
-use shoal_model::traefik::label_key;
 use shoal_model::{ServiceSpec, is_named_after};
 use shoal_store::Route;
 

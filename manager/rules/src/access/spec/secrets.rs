@@ -2,10 +2,10 @@
 //! own.
 
 use super::check::Check;
-use crate::allowance::{has_lent_keys, lends};
-use crate::backup_keys::is_reserved;
+use crate::access::backup_keys::is_reserved;
+use crate::access::exceptions::{has_lent_keys, lends};
 use shoal_model::access::allowance::Allowed;
-use shoal_model::certificate::SECRET_LABEL;
+use shoal_model::ingress::certificate::SECRET_LABEL;
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
 use shoal_model::stack::{SecretData, StackSecret};
 use shoal_model::{Secret, SecretId};
@@ -88,7 +88,7 @@ impl Check<'_> {
         if is_lent || own.is_some_and(is_key) {
             self.refuse(field, format_args!("secret `{name}` opens backups, so no task gets it"));
         } else {
-            let problem = format!("{kind} `{name}` is not the stack's to use");
+            let problem = format!("{kind} `{name}` is not available to this stack");
             self.require_allowed(&entry(kind, name), field, problem);
         }
     }
@@ -116,8 +116,8 @@ impl Check<'_> {
         entries.any(|entry| lends(entry, name))
     }
 
-    /// Whether the secret had the keys of a repository when an admin lent them. Later secrets are
-    /// not compared, or a deployer could test its guesses of a password.
+    /// Whether the secret had the keys of a repository when an admin granted them. Later secrets
+    /// are not compared, or a deployer could test its guesses of a password.
     fn is_copy_of_lent(&self, secret: &Secret) -> bool {
         let later = self.state.allowances().filter(|it| it.meta.version > secret.meta.version);
         later.flat_map(|it| &it.allowed).any(|entry| has_lent_keys(self.state, entry, secret))

@@ -1,11 +1,11 @@
 //! A service, and the spec of its tasks.
 
 use super::check::Check;
-use shoal_model::automation::Autoscale;
-use shoal_model::placement::{Affinity, AffinityKind};
-use shoal_model::probe::{self, Probe};
-use shoal_model::resources::ResourceRequirements;
-use shoal_model::schedule::Schedule;
+use shoal_model::primitives::resources::ResourceRequirements;
+use shoal_model::primitives::schedule::Schedule;
+use shoal_model::service::automation::Autoscale;
+use shoal_model::spec::placement::{Affinity, AffinityKind};
+use shoal_model::spec::probe::{self, Probe};
 use shoal_model::spec::{Job, OnPartition, Placement, RestartPolicy, UpdateConfig};
 use shoal_model::{ServiceMode, ServiceSpec, TaskSpec};
 
@@ -95,7 +95,7 @@ impl<'a> Check<'a> {
             node_network: _,
             network_options: _,
             local_networks: _,
-            // A rule only chooses among the nodes, for a bind that needs its own allowance.
+            // A rule only chooses among the nodes, for a bind that needs its own exception.
             binds: _,
             // A deployer may use every node, and all that it has.
             resources:

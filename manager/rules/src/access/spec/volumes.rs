@@ -155,8 +155,9 @@ impl Check<'_> {
         }
         // Keys that the stack has for this location may open it for another volume too.
         let can_read = self.may_use_secret(SecretKind::Secret, secret)
-            || crate::backup_keys::repositories(self.state, self.stack).contains(&repository);
-        // With a password of its own, a deployer could create the repository that an admin lends.
+            || crate::access::backup_keys::repositories(self.state, self.stack)
+                .contains(&repository);
+        // With a password of its own, a deployer could create the repository that an admin grants.
         let is_allowed = self.allowed.iter().any(|entry| {
             matches!(entry, Allowed::Backup { location: allowed, secret: lent }
                 if allowed == location && lent.as_ref().map_or(can_read, |lent| lent == secret))

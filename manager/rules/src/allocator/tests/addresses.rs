@@ -74,7 +74,7 @@ fn two_hundred_nodes_share_254_hosts() {
     assert_eq!(
         refused.to_string(),
         "network `backend` (10.1.0.0/24): all 253 addresses are in use or reserved: 253 by tasks and containers on \
-         200 nodes, 0 as virtual addresses of services, 0 in leases of nodes that have left; remove some, or create \
+         200 nodes, 0 as virtual IPs of services, 0 in leases of nodes that have left; remove some, or create \
          a larger network"
     );
     let refused = fixture.add_service(1, in_network()).unwrap_err();

@@ -1,8 +1,8 @@
 //! A state with nodes and networks, changed by entries only.
 
 use crate::allocator::{Addresses, AllocationError, subnets};
-use shoal_model::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::network::{Attachment, IpamConfig, MeshAddress, NetworkAttachment, NetworkSpec};
+use shoal_model::store::command::{Command, Object, ObjectKey, Outcome, StoreAction};
 use shoal_model::{
     Cluster, ClusterSpec, ContainerId, Meta, Network, NetworkId, Node, NodeDescription, NodeId,
     NodeSpec, Service, ServiceId, ServiceSpec, Timestamp, testing,

@@ -100,8 +100,8 @@ fn a_service_that_is_being_removed_has_given_its_ports_free() {
     let mut fixture = Fixture::new();
     let mut leaving = fixture.add_service(1, spec("old", &["80"])).unwrap().clone();
     leaving.pending_delete = true;
-    let object = shoal_model::command::Object::Service(Box::new(leaving));
-    fixture.apply(vec![shoal_model::command::StoreAction::Update(object)]);
+    let object = shoal_model::store::command::Object::Service(Box::new(leaving));
+    fixture.apply(vec![shoal_model::store::command::StoreAction::Update(object)]);
     let service = fixture.add_service(2, spec("new", &["80"])).unwrap();
     assert_eq!(service.id, ServiceId::from_bits(2));
 }

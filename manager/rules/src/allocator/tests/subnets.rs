@@ -88,7 +88,7 @@ fn a_worker_can_not_use_up_the_pools_with_its_host_networks() {
         (&["0.0.0.0/1", "128.0.0.0/1", "::/1", "8000::/1"][..], "10.0.1.0/24"),
         (&["10.0.0.0/8", "fd00::/8", "10.0.1.0/24"][..], "10.0.2.0/24"),
         (&pieces[..], "10.128.0.0/24"),
-        // While there is other room, every claim is respected.
+        // While there is another free subnet, every claim is respected.
         (&["10.0.0.0/9", "10.128.0.0/10"][..], "10.192.0.0/24"),
     ] {
         let mut fixture = Fixture::new();

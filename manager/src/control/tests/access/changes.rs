@@ -9,7 +9,6 @@ use crate::runner::Reconciler as _;
 use crate::testing::CountingIds;
 use futures_util::StreamExt as _;
 use shoal_model::access::CredentialDigest;
-use shoal_model::command::{Object, ObjectKey, StoreAction};
 use shoal_model::control::request::{
     DeployStack, FindService, GetService, LogOut, MayBuild, MayEnter, PlanChanges, RemoveNetwork,
     RemoveSecret, RemoveService, RestoreVolumes, ReviewNewVolumes, StageStack, UpdateService,
@@ -18,6 +17,7 @@ use shoal_model::control::{ControlRequest, WatchEvent, WatchKind, WatchRequest, 
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::{SecretKind, SecretRef};
 use shoal_model::stack::{Item, Stage};
+use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::volume::DataSource;
 use shoal_model::volume::feed::ListedBackup;
 use shoal_model::volume::found::LocalData;
@@ -30,7 +30,7 @@ use shoal_model::{
 };
 use shoal_rules::Moment;
 use shoal_rules::access::Gate;
-use shoal_rules::volumes::changes::operation;
+use shoal_rules::data::volumes::changes::operation;
 use shoal_store::consensus::Consensus as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -198,7 +198,7 @@ async fn a_deployer_makes_only_its_own_stack_and_begins_no_adoption() {
         volume.status.operation = Some(operation(OperationId::MIN, source, NODE, Timestamp(1)));
         gate.admit_writes(&state, &[StoreAction::Update(Object::Volume(Box::new(volume)))]).is_ok()
     };
-    let adoption = DataSource::Local(LocalData::Folder("/etc".to_owned()));
+    let adoption = DataSource::Local(LocalData::Directory("/etc".to_owned()));
     assert_eq!([DataSource::Empty, adoption].map(may_begin), [true, false]);
 }
 

@@ -7,21 +7,21 @@ use crate::control::tests::World;
 use crate::testing::CountingIds;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::access::{Actor, Grant, GrantChange, Identity, Role};
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::control::request::{
     AbortStack, ChangeAllowance, ChangeGrants, CreateService, DeployStack, RemoveIdentity,
     RemoveService, UpdateService,
 };
 use shoal_model::network::NetworkAttachment;
 use shoal_model::route::RouteSpec;
+use shoal_model::route::traffic_poll::Score;
 use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::spec::{FailureAction, Mount, MountKind, PortConfig, PublishMode};
 use shoal_model::stack::{
     Condition, Content, Dependency, Fate, Member, Stack, StackPart, Stage, StayReason,
 };
-use shoal_model::survey::Score;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{NetworkId, ServiceId, ServiceMode, ServiceSpec, Timestamp};
-use shoal_rules::judge::ReleaseVerdict;
+use shoal_rules::release_analysis::AnalysisResult;
 use shoal_rules::{Moment, orchestrator};
 use shoal_store::consensus::Consensus as _;
 
@@ -176,7 +176,7 @@ async fn a_failed_update_rolls_back_unless_that_brings_what_a_deployer_may_not_h
     ] {
         let world = giving_up_claims().await;
         meanwhile.happen(&world).await;
-        let status = judge(&world, ReleaseVerdict::Failed(Score::default())).await;
+        let status = evaluate(&world, AnalysisResult::Failed(Score::default())).await;
         let is_back = world.store.view().service(APP).unwrap().spec.routes == claiming().routes;
         assert_eq!(is_back, refusal.is_none(), "{meanwhile:?}: {status:?}");
         if let Some(words) = refusal {
@@ -196,7 +196,7 @@ async fn a_later_version_does_not_hide_that_a_deployer_has_given_a_route_up() {
         as_dan(&world, update(&world, APP, pad)).await.unwrap();
         Meanwhile::HostIsTaken.happen(&world).await;
         update_as_root(&world, |spec| spec.task.force_update = 1).await;
-        let status = judge(&world, ReleaseVerdict::Failed(Score::default())).await;
+        let status = evaluate(&world, AnalysisResult::Failed(Score::default())).await;
         assert!(status.message.contains(HOST_IS_TAKEN), "{padding}: {status:?}");
     }
 }
@@ -213,7 +213,7 @@ async fn an_admins_update_of_a_deployers_service_rolls_back_as_ever() {
     };
     update_as_root(&world, privileged).await;
     Meanwhile::HostIsTaken.happen(&world).await;
-    let status = judge(&world, ReleaseVerdict::Failed(Score::default())).await;
+    let status = evaluate(&world, AnalysisResult::Failed(Score::default())).await;
     assert_eq!(status.state, UpdateState::RollbackStarted, "{status:?}");
 }
 
@@ -225,7 +225,7 @@ async fn a_stack_goes_back_only_with_the_services_that_a_deployer_could_take_bac
         (Meanwhile::BindIsDisallowed, Some("may not read `/srv/shop`")),
     ] {
         let world = team().await;
-        // A service that writes data never goes back by itself.
+        // A service that writes data never rolls back automatically.
         let mut spec = Box::new(claiming());
         spec.task.container.mounts[0].read_only = true;
         as_dan(&world, CreateService { id: APP, spec, is_strict: false }).await.unwrap();
@@ -262,11 +262,11 @@ async fn a_canary_is_always_aborted_and_promotes_itself_only_while_its_author_co
         let change = update(&world, APP, |spec| spec.task.container.mounts.clear());
         as_dan(&world, UpdateService { canary: Some(10), ..change }).await.unwrap();
         meanwhile.happen(&world).await;
-        let status = judge(&world, ReleaseVerdict::Proven(Score::default())).await;
+        let status = evaluate(&world, AnalysisResult::Proven(Score::default())).await;
         assert_eq!(status.canary.is_some(), refusal.is_some(), "{meanwhile:?}: {status:?}");
         let Some(words) = refusal else { continue };
         assert!(status.message.contains(words), "{meanwhile:?}: {status:?}");
-        let status = judge(&world, ReleaseVerdict::Failed(Score::default())).await;
+        let status = evaluate(&world, AnalysisResult::Failed(Score::default())).await;
         assert_eq!(status.state, UpdateState::RollbackStarted, "{meanwhile:?}: {status:?}");
     }
 }
@@ -338,7 +338,7 @@ async fn giving_up_claims() -> World {
     world
 }
 
-/// A service that rolls back. It has no tasks, so only a verdict moves its update.
+/// A service that rolls back. It has no tasks, so only an analysis result moves its update.
 fn app() -> ServiceSpec {
     let mut spec = SHOP.spec("app");
     spec.mode = ServiceMode::Replicated { replicas: 0 };
@@ -426,12 +426,13 @@ fn member(world: &World, name: &str) -> Member {
     members.iter().find(|member| member.name == name).unwrap().clone()
 }
 
-/// Lets the orchestrator act on a verdict about [`APP`], and returns the status of its update.
-async fn judge(world: &World, verdict: ReleaseVerdict) -> UpdateStatus {
+/// Lets the orchestrator act on an analysis result for [`APP`], and returns the status of its
+/// update.
+async fn evaluate(world: &World, outcome: AnalysisResult) -> UpdateStatus {
     let state = world.store.view();
     let now = Moment::from(Timestamp(1));
     let (service, ids) = (state.service(APP).unwrap(), CountingIds::after(1 << 50));
-    let memory = orchestrator::LeaderMemory { verdict, ..orchestrator::LeaderMemory::NONE };
+    let memory = orchestrator::LeaderMemory { outcome, ..orchestrator::LeaderMemory::NONE };
     let pass = orchestrator::plan_service(&state, service, now, memory, &ids);
     world.consensus.propose(pass.actions).await.unwrap();
     world.store.view().service(APP).unwrap().update_status.clone().unwrap()

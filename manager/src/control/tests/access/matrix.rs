@@ -3,10 +3,10 @@
 use super::team::{BANK, NODE, SHOP, Stack, send, with_stacks};
 use shoal_model::control::request as ask;
 use shoal_model::control::{ControlRequest, ControlResponse, PlannedChange, Steering};
-use shoal_model::one_off::OneOffSpec;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::secret::SecretKind;
 use shoal_model::stack::{Content, DeployOptions, Item, StackService};
+use shoal_model::task::one_off::OneOffSpec;
 use shoal_model::volume::DataSource;
 use shoal_model::volume::restore::{Goal, NamedVolume, Pick};
 use shoal_model::{
@@ -220,7 +220,7 @@ fn stack_writes(stack: Stack) -> Vec<ControlRequest> {
         ask::MayBuild(name()).into(),
         ask::GetStackBasis(name()).into(),
         ask::GetVariables(name()).into(),
-        ask::EditVariables(shoal_model::variables::VariableEdit {
+        ask::EditVariables(shoal_model::stack::variables::VariableEdit {
             stack: name(),
             ..Default::default()
         })
@@ -260,8 +260,8 @@ fn volume_writes(stack: Stack) -> Vec<ControlRequest> {
 
 /// The forms of a deployer's requests that need an admin even in its own stack.
 fn beyond_the_stack() -> Vec<ControlRequest> {
-    let folder =
-        DataSource::Local(shoal_model::volume::found::LocalData::Folder("/etc".to_owned()));
+    let directory =
+        DataSource::Local(shoal_model::volume::found::LocalData::Directory("/etc".to_owned()));
     let choice = shoal_model::volume::status::BackupChoice {
         volume: SHOP.named("data"),
         volume_id: None,
@@ -271,7 +271,7 @@ fn beyond_the_stack() -> Vec<ControlRequest> {
     let any_snapshot = DataSource::Backup { repository: SHOP.repository(), choice };
     vec![
         ask::ReplaceVolumeData { holder_is_off: true, ..reset(SHOP) }.into(),
-        ask::ReplaceVolumeData { source: folder, ..reset(SHOP) }.into(),
+        ask::ReplaceVolumeData { source: directory, ..reset(SHOP) }.into(),
         ask::ReplaceVolumeData { source: any_snapshot, ..reset(SHOP) }.into(),
         ask::RestoreVolumes { holder_is_off: true, ..restore(SHOP) }.into(),
         ask::RestoreVolumes { goal: Goal::All, ..restore(SHOP) }.into(),

@@ -6,21 +6,22 @@ use shoal_model::access::{
     Actor, CredentialDigest, CredentialKind, Grant, IdentityKind, NewCredential, Role,
 };
 use shoal_model::cluster::Redacted;
-use shoal_model::command::{Object, StoreAction};
+use shoal_model::cluster::level;
 use shoal_model::control::request::{
     CreateIdentity, CreateNetwork, CreateSecret, CreateService, DeployStack,
 };
 use shoal_model::control::{ControlRequest, ControlResponse, Request, Response};
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::network::NetworkAttachment;
 use shoal_model::rpc::RpcError;
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
 use shoal_model::spec::{PortConfig, PublishMode};
 use shoal_model::stack::{DeployOptions, Item};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::{BackupPolicy, Repository, Retention, VolumePolicy};
 use shoal_model::{
     ClusterSpec, DeploymentId, IdentityId, Labels, NetworkId, NetworkSpec, NodeId, SecretId,
-    ServiceId, ServiceSpec, TaskId, Volume, VolumeId, level, testing,
+    ServiceId, ServiceSpec, TaskId, Volume, VolumeId, testing,
 };
 use shoal_store::consensus::Consensus as _;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::facts::{Facts, Told, capitalized, short};
 use shoal_model::NodeId;
-use shoal_model::event::SERVICE_NAME_LABEL;
+use shoal_model::monitoring::event::SERVICE_NAME_LABEL;
 use shoal_wire::v1::event::Tone::{self, Bad, Good, Neutral, Warning};
 
 /// As many digits of a commit's id as git shows.
@@ -30,7 +30,7 @@ pub(super) fn stack(facts: &Facts<'_>) -> Option<Told> {
         ("completed", None) => (Good, format!("The deployment of {version} completed.")),
         ("failed", _) => (Bad, format!("The deployment of {version} failed{cause}.")),
         ("remove", _) if facts.get("reason") == Some("expired") => {
-            (Neutral, format!("Stack {name} was removed, because its time as a preview was up."))
+            (Neutral, format!("Stack {name} was removed, because the preview expired."))
         }
         _ => return object(facts),
     })
@@ -131,13 +131,13 @@ pub(super) fn task(facts: &Facts<'_>) -> Option<Told> {
             (Bad, format!("was stopped{on_node}, because it was filling the disk"))
         }
         "crashed" if facts.get("exitCode") == Some("0") => {
-            (Warning, format!("ended by itself{on_node}{how}"))
+            (Warning, format!("exited on its own{on_node}{how}"))
         }
         "crashed" => (Bad, format!("crashed{on_node}{how}")),
         "exited" if facts.get("interrupted").is_some() => {
             (Warning, format!("was interrupted{on_node}"))
         }
-        "exited" => (Neutral, format!("ended by itself{on_node}{how}")),
+        "exited" => (Neutral, format!("exited on its own{on_node}{how}")),
         "unready" => (Warning, format!("failed its checks{on_node}, and gets no requests")),
         "ready" => (Good, format!("is ready again{on_node}")),
         "stopping" => (Neutral, format!("was told to stop{on_node}")),
@@ -145,7 +145,7 @@ pub(super) fn task(facts: &Facts<'_>) -> Option<Told> {
         "shutdown" => (Neutral, format!("stopped{on_node}")),
         "failed" => (Bad, format!("failed{on_node}{how}")),
         "rejected" => (Bad, format!("could not be started{on_node}")),
-        "orphaned" => (Warning, format!("was given up{on_node}, because its node is gone")),
+        "orphaned" => (Warning, format!("was abandoned{on_node}, because its node is gone")),
         _ => return None,
     };
     Some((tone, format!("{task} {what}.")))

@@ -4,7 +4,7 @@
 //! end says that the trouble is over, and does not promise that all is well.
 
 use super::facts::{Facts, Told};
-use shoal_model::condition::{ConditionKind as Kind, Subject};
+use shoal_model::monitoring::condition::{ConditionKind as Kind, Subject};
 use shoal_wire::v1::event::Tone;
 
 pub(super) fn tell(facts: &Facts<'_>) -> Option<Told> {
@@ -115,7 +115,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     (
         Kind::AlertsUndelivered,
         "Alerts are not reaching one of their receivers.",
-        "Alerts are no longer held up.",
+        "Alerts are no longer failing to be delivered.",
     ),
     (
         Kind::Disconnected,
@@ -129,7 +129,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::AutomationStalled,
-        "Service NAME can't be scaled automatically, or can't follow its tag.",
+        "Service NAME can't be scaled automatically, or its automatic image updates are failing.",
         "The automation of service NAME is no longer stalled.",
     ),
     (
@@ -149,8 +149,8 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::RehearsalFailed,
-        "The test restore of volume NAME has failed or is overdue.",
-        "The test restore of volume NAME is no longer failed or overdue.",
+        "The restore test of volume NAME has failed or is overdue.",
+        "The restore test of volume NAME is no longer failed or overdue.",
     ),
     (
         Kind::VolumeDataMissing,
@@ -159,13 +159,13 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::VolumeRoomLow,
-        "Volume NAME is running out of room.",
-        "Volume NAME is no longer short of room.",
+        "Volume NAME is running out of disk space.",
+        "Volume NAME is no longer short of disk space.",
     ),
     (
         Kind::VolumeInDoubt,
         "A node may have newer data of volume NAME than the cluster knows of.",
-        "There is no longer any doubt about which data of volume NAME counts.",
+        "Volume NAME no longer has conflicting data.",
     ),
     (
         Kind::RepositoryDamaged,
@@ -179,7 +179,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::BackupsUnknown,
-        "The repository of DATA has backups that the cluster does not remember.",
+        "The repository of DATA has backups that are not in the cluster's backup catalog.",
         "The repository of DATA is no longer reported to have unknown backups.",
     ),
     (
@@ -189,13 +189,13 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::BackupsReduced,
-        "The backups of volume NAME were turned off, or made rarer.",
+        "The backups of volume NAME were turned off, or made less frequent.",
         "The warning about fewer backups of volume NAME has ended.",
     ),
     (
         Kind::ClusterRestored,
-        "The cluster was restored, and removes no backups until it is told that it is the real one.",
-        "The restored cluster no longer waits to be told that it is the real one.",
+        "The cluster was restored, and deletes no backups until it is marked as production.",
+        "The restored cluster is now marked as production, and will delete expired backups.",
     ),
     (
         Kind::BackupTooSmall,
@@ -219,13 +219,13 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::ClusterRehearsalFailed,
-        "The test restore of the cluster's state has failed or is overdue.",
-        "The test restore of the cluster's state is no longer failed or overdue.",
+        "The restore test of the cluster's state has failed or is overdue.",
+        "The restore test of the cluster's state is no longer failed or overdue.",
     ),
     (
         Kind::ProjectFilesWritten,
-        "Tasks have written to project files of NAME, and no backup has that.",
-        "Written project files of NAME are no longer reported.",
+        "Tasks have written to uploaded bind mounts of NAME, and those changes are not backed up.",
+        "Changes to uploaded bind mounts of NAME are no longer reported.",
     ),
     (
         Kind::AnonymousVolume,
@@ -239,7 +239,7 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::RouteClosed,
-        "A route in the Traefik labels of service NAME is closed to visitors.",
+        "A route in the Traefik labels of service NAME is closed to clients.",
         "The Traefik labels of service NAME no longer leave a route closed.",
     ),
     (
@@ -289,18 +289,18 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::RoutePortsClosed,
-        "Visitors can't reach port 80 or 443 of an ingress node.",
+        "Clients can't reach port 80 or 443 of an ingress node.",
         "The ports of the ingress nodes are no longer reported as closed.",
     ),
     (
         Kind::FloatingAddressFailing,
-        "A floating address does not lead to a working node.",
-        "No floating address is failing any more.",
+        "A floating IP does not lead to a working node.",
+        "No floating IP is failing any more.",
     ),
     (
         Kind::DnsNameTaken,
         "The host name of a route has DNS records that the cluster does not own.",
-        "No other DNS records are in the way of the routes any more.",
+        "No DNS records conflict with the routes any more.",
     ),
     (
         Kind::DnsRecordStale,
@@ -324,13 +324,13 @@ const SENTENCES: &[(Kind, &str, &str)] = &[
     ),
     (
         Kind::CopyUnknown,
-        "Node NAME has set aside a standby copy that the cluster did not know.",
+        "Node NAME found a standby copy unknown to the cluster, and kept it as a retained volume.",
         "Node NAME no longer reports an unknown standby copy.",
     ),
     (
         Kind::NodeCloned,
         "Node NAME exists on more than one machine.",
-        "Node NAME is one machine again.",
+        "Node NAME no longer has a clone.",
     ),
     (
         Kind::ManagerLogDamaged,

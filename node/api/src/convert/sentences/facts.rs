@@ -1,8 +1,8 @@
 //! The parts of an event that sentences are made of.
 
 use shoal_model::NodeId;
-use shoal_model::event::Event;
-use shoal_model::rank::Shortage;
+use shoal_model::monitoring::event::Event;
+use shoal_model::task::priority::Shortage;
 use shoal_wire::v1::event::Tone;
 
 /// As many digits of an id as Docker shows.

@@ -2,7 +2,7 @@
 //! daemon itself.
 
 use super::facts::{Facts, Told, capitalized, short};
-use shoal_model::event::{EventType, SERVICE_NAME_LABEL};
+use shoal_model::monitoring::event::{EventType, SERVICE_NAME_LABEL};
 use shoal_wire::v1::event::Tone::{Bad, Good, Neutral, Warning};
 
 pub(super) fn container(facts: &Facts<'_>) -> Option<Told> {

@@ -12,7 +12,7 @@ mod tests;
 
 use facts::{Facts, Told};
 use shoal_model::NodeId;
-use shoal_model::event::{Event, EventType, Scope};
+use shoal_model::monitoring::event::{Event, EventType, Scope};
 use shoal_wire::v1::event::Tone;
 
 /// What happened, and whether that is good or bad news.

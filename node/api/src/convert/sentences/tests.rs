@@ -1,8 +1,8 @@
 //! Tests of the sentences.
 
 use super::tell;
-use shoal_model::condition::ConditionKind;
-use shoal_model::event::{Event, EventType, SERVICE_NAME_LABEL, Scope};
+use shoal_model::monitoring::condition::ConditionKind;
+use shoal_model::monitoring::event::{Event, EventType, SERVICE_NAME_LABEL, Scope};
 use shoal_model::{NodeId, Timestamp};
 use shoal_wire::v1::event::Tone;
 use std::collections::BTreeSet;

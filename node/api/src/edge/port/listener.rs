@@ -29,8 +29,8 @@ const STRANGERS_MAX: usize = 256;
 /// How many connections one member may open at once: a browser opens six, and `shoal` two.
 const CONNECTIONS_OF_A_CLIENT: usize = 8;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long a stranger has after the handshake to send a request and read the answer. A login may
-/// wait for a provider.
+/// How long an unauthenticated client has after the handshake to send a request and read the
+/// answer. A login may wait for a provider.
 const STRANGER_TIME_MAX: Duration = Duration::from_secs(30);
 /// The grace period before a connection is cut, so that a client that has logged out or closed the
 /// port still gets the answer to that request.
@@ -129,8 +129,8 @@ impl Shared {
                     tracing::debug!(%from, %err, "a connection to the access port has failed");
                 }
             });
-            // Yielding lets the new connection's task evict any strangers beyond the limit before
-            // the next connection is accepted.
+            // Yielding lets the new connection's task evict any unauthenticated clients beyond the
+            // limit before the next connection is accepted.
             tokio::task::yield_now().await;
         }
         drop(socket);
@@ -173,8 +173,8 @@ impl Shared {
             let logged_in = peer.logged_in.clone();
             let mut serving = requests.serve(theirs, peer, closed);
             // When the connection ends, a request in progress is finished only if the client has
-            // logged in. A stranger's request must not go on once it no longer counts against the
-            // limit on strangers.
+            // logged in. An unauthenticated request must not continue once it no longer counts
+            // against the limit for such clients.
             if ended.run_until_cancelled(&mut serving).await.is_none() && logged_in.is_cancelled() {
                 serving.await;
             }
@@ -182,7 +182,8 @@ impl Shared {
         Ok((ours, ending))
     }
 
-    /// Ends when a stranger has to make room or has had its time, and when a login no longer holds.
+    /// Completes when an unauthenticated client is evicted or times out, or when a login is no
+    /// longer valid.
     async fn must_go(&self, peer: &Peer, place: PeerGuard<'_>) {
         tokio::select! {
             biased;

@@ -1,4 +1,4 @@
-//! The access port: TLS, a login for each request, and bounds for strangers. See
+//! The access port: TLS, a login for each request, and bounds for unauthenticated clients. See
 //! docs/reference/access-port.md.
 //!
 //! * `setup` is what the port needs from the daemon.
@@ -11,8 +11,8 @@
 //!   holds.
 //!
 //! *Invariants:* every connection passes through a relay in this process, so cutting the relay ends
-//! whatever it carries, and nothing outlives the daemon. A stranger gets one answer for each
-//! connection, which does not name the version.
+//! whatever it carries, and nothing outlives the daemon. An unauthenticated client gets one answer
+//! for each connection, which does not name the version.
 
 mod attempts;
 mod listener;

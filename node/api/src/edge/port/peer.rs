@@ -65,8 +65,8 @@ impl Peer {
     }
 }
 
-/// Counts the connections of those who have logged in. Strangers and the daemon's sockets have
-/// bounds of their own.
+/// Counts the connections of those who have logged in. Unauthenticated clients and the daemon's
+/// sockets have bounds of their own.
 pub(super) struct Slots {
     connections_max: usize,
     held: Mutex<BTreeMap<String, usize>>,

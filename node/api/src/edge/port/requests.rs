@@ -29,7 +29,7 @@ use tokio::net::UnixStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// The routes by which somebody gets a credential. Strangers reach no others.
+/// The routes that issue credentials. Unauthenticated clients can reach only these.
 const LOGIN_PREFIX: &str = "/shoal/v1/login/";
 const LOGIN_BYTES_MAX: usize = 16 << 10;
 /// The most bytes of a request's line and headers. Docker's client sends all its registry logins in
@@ -58,8 +58,8 @@ impl Requests {
             api,
             table,
             page,
-            // Three times the limit for logged-in clients leaves room for strangers, and for the
-            // connections of the dashboard's server.
+            // Three times the limit for logged-in clients leaves capacity for unauthenticated
+            // clients, and for the connections of the dashboard's server.
             connections: Connections::new(logged_in_max * 3),
             slots: Arc::new(Slots::new(logged_in_max)),
             attempts: Attempts::default(),
@@ -208,7 +208,7 @@ impl Requests {
 }
 
 /// Whether the dashboard's server answers for this path. Its files have a dot in their names, and
-/// no folder.
+/// no directory.
 fn is_of_page(path: &str) -> bool {
     match path.trim_start_matches('/').split_once('/') {
         Some((first, _)) => matches!(first, "api" | "ui"),
@@ -216,7 +216,7 @@ fn is_of_page(path: &str) -> bool {
     }
 }
 
-/// A script can't add headers to a web socket, so there the token is among the protocols that it
+/// A script can't add headers to a WebSocket, so there the token is among the protocols that it
 /// offers. A query or a cookie is never looked at.
 fn token(headers: &HeaderMap) -> Option<&str> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());

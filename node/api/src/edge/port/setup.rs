@@ -5,7 +5,7 @@ use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use shoal_model::access::port::{AccessPort, PortCheck};
-use shoal_model::certificate::Issued;
+use shoal_model::ingress::certificate::Issued;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;

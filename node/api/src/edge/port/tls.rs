@@ -2,8 +2,8 @@
 //! own.
 //!
 //! Browsers always name an application protocol (ALPN), and Docker's client names none. A browser
-//! must not be asked for a certificate, because it would open a dialog for that, and fail its web
-//! sockets.
+//! must not be asked for a certificate, because it would open a dialog for that, and fail its
+//! WebSockets.
 
 use super::setup::PortSetup;
 use rustls::client::danger::HandshakeSignatureValid;
@@ -14,7 +14,7 @@ use rustls::server::{Acceptor, NoServerSessionStorage};
 use rustls::{DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
 use shoal_model::Timestamp;
 use shoal_model::access::port::SERVER_NAME;
-use shoal_model::certificate::Issued;
+use shoal_model::ingress::certificate::Issued;
 use shoal_model::route::Host;
 use shoal_transport::ca::site::{self, SiteError};
 use std::io;
@@ -119,7 +119,7 @@ fn config(issued: &Issued, clients: Clients) -> Result<Arc<ServerConfig>, rustls
     let key = key.map_err(|reason| rustls::Error::General(reason.to_owned()))?;
     let mut config = builder.with_single_cert(chain, key)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    // Each connection proves its key anew, and strangers leave nothing behind.
+    // Each connection proves its key anew, and unauthenticated clients leave nothing behind.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))

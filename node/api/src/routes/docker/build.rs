@@ -9,7 +9,7 @@ use crate::error::{ApiError, ApiResult, chain};
 use crate::json::Json;
 use crate::request::{Params, passes};
 use crate::routes::image_rights::{
-    build_scope, build_stack, cancel_if_locked, is_confined, require_room, session_key,
+    build_scope, build_stack, cancel_if_locked, is_confined, require_space, session_key,
 };
 use crate::state::Api;
 use crate::stream::json_line;
@@ -76,7 +76,7 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     let first_name = options.names.first().map(shoal_image::Reference::familiar);
     api.audit.object(&first_name.unwrap_or_default(), stack.as_deref());
     if let Some(stack) = &stack {
-        require_room(&api, options.names.len())?;
+        require_space(&api, options.names.len())?;
         options.user = api.caller.name.to_string();
         shoal_build::confine(&mut options, build_scope(&api, stack.clone()).await?)?;
         cancel_if_locked(&api, stack, &job.cancel);
@@ -327,12 +327,12 @@ async fn cancel(State(api): State<Api>, params: Params) -> ApiResult<()> {
 async fn check_lines(api: &Api, build: &Build) -> Result<Vec<Message>, BuildError> {
     let findings = api.builder.check(build, true).await?;
     let (name, text) = build.dockerfile();
-    let verdict = match findings.len() {
+    let outcome = match findings.len() {
         0 => "no warnings found.".to_owned(),
         1 => "1 warning has been found!".to_owned(),
         count => format!("{count} warnings have been found!"),
     };
-    let mut lines = vec![Message::stream(format!("Check complete, {verdict}\n"))];
+    let mut lines = vec![Message::stream(format!("Check complete, {outcome}\n"))];
     lines.extend(findings.iter().map(|finding| Message::stream(finding.report(name, text))));
     lines.push(Message::aux(Aux::Checked { warnings: findings.len() }));
     Ok(lines)
@@ -512,10 +512,10 @@ async fn bytes_to_keep(api: &Api, params: &Params) -> ApiResult<Option<u64>> {
         let disk = disk
             .map_err(|err| ApiError::internal(format!("failed to read the free space: {err}")))?;
         let own = own_bytes(&api.builder.usage().await?);
-        let room = own
+        let space = own
             .saturating_add(disk.blocks_available() * disk.fragment_size())
             .saturating_sub(wanted);
-        most = Some(most.map_or(room, |most| most.min(room)));
+        most = Some(most.map_or(space, |most| most.min(space)));
     }
     Ok(most.max(bytes("reserved-space")?).max(bytes("keep-storage")?))
 }

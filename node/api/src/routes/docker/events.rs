@@ -11,7 +11,7 @@ use axum::extract::State;
 use futures_util::{StreamExt as _, TryStreamExt as _, future};
 use shoal_engine::EventFilter;
 use shoal_model::access::Access;
-use shoal_model::event::EVENT_FILTER_KEYS;
+use shoal_model::monitoring::event::EVENT_FILTER_KEYS;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![get("/events", Read.viewer(), own_events)]

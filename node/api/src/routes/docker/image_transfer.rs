@@ -20,7 +20,7 @@ use shoal_http::RequestError;
 use shoal_image::{
     Import, PROGRESS_EVENTS_MAX, ProgressSink, PullError, Reach, Reference, RegistryAuth,
 };
-use shoal_model::stack_images::stack_of;
+use shoal_model::image::stack_images::stack_of;
 use shoal_wire::docker::image::{DistributionInspect, SearchResult};
 use shoal_wire::docker::progress::Message;
 use tokio::io::AsyncRead;

@@ -178,7 +178,7 @@ async fn volumes_left_behind(api: &Api) -> Vec<String> {
     let warning = |name| {
         format!(
             "volume `{name}` stays on this machine, and its tasks wait for it or fail over to an \
-             older copy: on a manager, `shoal svc explain` shows the ways out"
+             older copy: on a manager, `shoal svc explain` shows what to do"
         )
     };
     names.into_iter().map(warning).collect()

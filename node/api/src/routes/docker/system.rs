@@ -15,10 +15,10 @@ use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 use shoal_image::RegistryAuth;
 use shoal_model::cluster::FormerManager;
+use shoal_model::cluster::level::{self, FEATURE_LEVEL};
 use shoal_model::control::NodeView;
-use shoal_model::level::{self, FEATURE_LEVEL};
-use shoal_model::platform::oci_architecture;
-use shoal_model::reference::registry_of_server;
+use shoal_model::image::reference::registry_of_server;
+use shoal_model::spec::platform::oci_architecture;
 use shoal_model::{Node, NodeState, SERVER_VERSION, Timestamp};
 use shoal_wire::docker::swarm::Swarm;
 use shoal_wire::docker::system as wire;
@@ -212,7 +212,7 @@ fn add_nodes(info: &mut wire::Info, views: &[NodeView], cluster: &shoal_model::C
     let failure = &cluster.backups.last_failure;
     let success = cluster.backups.last_success.as_ref();
     info.swarm.last_backup = success.map(|last_success| crate::time::rfc3339(last_success.at));
-    info.swarm.last_rehearsal = cluster.rehearsals.proved_at.map(crate::time::rfc3339);
+    info.swarm.last_rehearsal = cluster.restore_tests.proved_at.map(crate::time::rfc3339);
     let failed = failure.as_ref().map(|failure| format!("has failed: {}", failure.reason));
     let backup =
         failed.or_else(|| Some(format!("had trouble: {}", success?.made.warning.as_ref()?)));

@@ -9,11 +9,11 @@ use crate::state::Api;
 use futures_util::future::join_all;
 use shoal_model::Timestamp;
 use shoal_model::access::port::{CheckAccessPort, PortCheck, PortManager, PortView, origin_of};
-use shoal_model::certificate::is_private;
 use shoal_model::control::request::{
     CloseAccessPort, GetAccessPort, ListCertificates, OpenAccessPort,
 };
-use shoal_model::digest::Digest;
+use shoal_model::image::digest::Digest;
+use shoal_model::ingress::certificate::is_private;
 use shoal_model::route::Host;
 use shoal_model::rpc::RpcError;
 use shoal_transport::files::pem;

@@ -10,14 +10,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use shoal_http::Url;
 use shoal_model::Timestamp;
-use shoal_model::alert::{Form, Receiver, ReceiverSpec, Silence, SilenceSpec};
 use shoal_model::cluster::Redacted;
-use shoal_model::condition::{ConditionKind, Severity};
 use shoal_model::control::request::{
     AddReceiver, AddSilence, ListReceivers, ListSilences, RemoveReceiver, RemoveSilence,
     TestReceiver,
 };
-use shoal_model::id::{ReceiverId, SilenceId};
+use shoal_model::monitoring::alert::{Form, Receiver, ReceiverSpec, Silence, SilenceSpec};
+use shoal_model::monitoring::condition::{ConditionKind, Severity};
+use shoal_model::primitives::id::{ReceiverId, SilenceId};
 use shoal_wire::v1::alert::{self as wire, ReceiverType};
 use shoal_wire::v1::status;
 use std::time::Duration;

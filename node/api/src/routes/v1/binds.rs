@@ -5,16 +5,17 @@ use crate::state::Api;
 use futures_util::future;
 use shoal_model::NodeId;
 use shoal_model::control::NeededBind;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_queries::questions::FindMissingPaths;
 use std::collections::BTreeMap;
 
 /// The most nodes that one warning names.
 const NAMES_MAX: usize = 4;
 
-const WAY_OUT: &str = "A bind is a path on the server, not on the machine that you deploy from. In the dialect `swarm` that is so even for \
-    `./data`. Use a named volume for data, a config for a file, and COPY in the Dockerfile for code. Or keep the service \
-    on the node that has the path, with a constraint or with `x-dialect: compose`";
+const WAY_OUT: &str = "A bind is a path on the server, not on the machine that you deploy from. \
+     In the compatibility mode `swarm`, this applies even to `./data`. Use a named volume for \
+     data, a config for a file, and COPY in the Dockerfile for code. Or keep the service on the \
+     node that has the path, with a constraint or with `x-dialect: compose`";
 
 /// One warning for each bind whose source a node lacks. A node that does not answer gives none.
 pub(super) async fn warnings(api: &Api, binds: &[NeededBind]) -> Vec<String> {

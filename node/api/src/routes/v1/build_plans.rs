@@ -8,17 +8,18 @@ use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::request::Params;
-use crate::routes::image_rights::{build_stack, require_room};
+use crate::routes::image_rights::{build_stack, require_space};
 use crate::state::Api;
 use futures_util::future::join_all;
 use shoal_build::PLATFORMS_MAX;
 use shoal_engine::EngineError;
 use shoal_image::{Digest, Form, Image, ImageLease, Reference, Removal, Role, machine_platform};
+use shoal_model::Node;
+use shoal_model::cluster::level;
 use shoal_model::control::request::PlanBuilds;
 use shoal_model::control::{BuildPart, BuildPlan, BuildSite, ImageUser, WantedBuild};
+use shoal_model::image::stack_images::name_in;
 use shoal_model::spec::Platform;
-use shoal_model::stack_images::name_in;
-use shoal_model::{Node, level};
 use shoal_wire::docker::task_spec as docker;
 use shoal_wire::v1::build_plan::{self as wire, COMBINE, Combination, Combined, PLAN_BUILDS};
 use shoal_wire::v1::image::BuildQuery;
@@ -39,7 +40,7 @@ async fn plan(api: Api, call: V1<(), wire::WantedBuilds>) -> ApiResult<Vec<wire:
     Ok(ask(&api, PlanBuilds(builds)).await?.into_iter().map(write_plan).collect())
 }
 
-/// Whether the leader has to plan these builds. A worker builds everything by itself, and so does a
+/// Whether the leader has to plan these builds. A worker builds everything locally, and so does a
 /// manager whose cluster has nodes of 0.1.0. A build that no other node could help with, and that
 /// no service waits for, also works without a quorum.
 fn needs_leader(api: &Api, builds: &[WantedBuild]) -> bool {
@@ -107,7 +108,7 @@ async fn combine(api: Api, call: V1<BuildQuery, Combination>) -> ApiResult<Combi
     let stack = build_stack(&api, call.query.stack.as_deref(), &names).await?;
     let stack = stack.as_deref();
     if let Some(stack) = stack {
-        require_room(&api, names.len())?;
+        require_space(&api, names.len())?;
         names.iter().try_for_each(|name| shoal_build::check_name(stack, name))?;
         part_name = name_in(stack, &part_name).map_err(|err| ApiError::field("stack", err))?;
     }

@@ -7,12 +7,12 @@ use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use shoal_model::Timestamp;
-use shoal_model::certificate::{
-    AcmeSettings, ApiAccess, Certificate, DnsProvider, DnsSettings, KeyKind, NamedKey,
-    TsigAlgorithm,
-};
 use shoal_model::control::request::{
     GetIssuers, ListCertificates, RenewCertificate, RotateCertificateKeys, SetAcmeSettings,
+};
+use shoal_model::ingress::certificate::{
+    AcmeSettings, ApiAccess, Certificate, DnsProvider, DnsSettings, KeyKind, NamedKey,
+    TsigAlgorithm,
 };
 use shoal_transport::files::pem;
 use shoal_wire::v1::certificate as wire;
@@ -59,7 +59,8 @@ async fn rotate(api: Api, call: V1<wire::RotateQuery>) -> ApiResult<wire::Rotate
 async fn local_root(api: Api, _: V1) -> ApiResult<wire::LocalRoot> {
     let root = ask(&api, GetIssuers).await?.local_root.ok_or_else(|| {
         ApiError::not_found(
-            "there is no local authority yet: the first route below `.localhost`, `.internal` or `.test` makes it",
+            "there is no local CA yet: the first route under `.localhost`, `.internal` or `.test` \
+             creates it",
         )
     })?;
     Ok(wire::LocalRoot { certificate: pem("CERTIFICATE", &root.certificate_der) })

@@ -13,11 +13,11 @@ use shoal_model::Availability;
 use shoal_model::control::request::{
     AcceptBackups, BackUpCluster, CheckClusterBackup, SetClusterBackup,
 };
-use shoal_model::schedule::{Overlap, Schedule};
+use shoal_model::primitives::schedule::{Overlap, Schedule};
+use shoal_model::primitives::zone::Zone;
 use shoal_model::volume::credentials::Credentials;
 use shoal_model::volume::policy::{CLUSTER_SECRET_DEFAULT, ClusterBackupPolicy};
 use shoal_model::volume::{Repository, Retention};
-use shoal_model::zone::Zone;
 use shoal_wire::v1::cluster::{RestoreQuery, StateSummary};
 use shoal_wire::v1::cluster_backup as wire;
 use shoal_wire::v1::volume::NewBackup;
@@ -57,9 +57,9 @@ async fn inspect(api: Api, _: V1) -> ApiResult<wire::ClusterBackups> {
         last_backup: cluster.backups.last_success.as_ref().map(write_backup),
         failed_backup: cluster.backups.last_failure.as_ref().map(write_failure),
         checks: write_checks(&cluster.backups),
-        running_rehearsal: cluster.rehearsals.wanted.map(|id| id.to_string()),
-        proved_at: cluster.rehearsals.proved_at.map(rfc3339),
-        failed_rehearsal: cluster.rehearsals.last_failure.as_ref().map(write_attempt),
+        running_rehearsal: cluster.restore_tests.wanted.map(|id| id.to_string()),
+        proved_at: cluster.restore_tests.proved_at.map(rfc3339),
+        failed_rehearsal: cluster.restore_tests.last_failure.as_ref().map(write_attempt),
     })
 }
 

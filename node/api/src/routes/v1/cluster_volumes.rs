@@ -102,12 +102,20 @@ async fn start(api: Api, call: V1<(), wire::NewOperation>) -> ApiResult<()> {
             DataSource::Backup { repository, choice }
         }
         (OperationKind::Conversion, _) => {
-            return Err(ApiError::field("Kind", "a volume is converted by giving it copies"));
+            return Err(ApiError::field(
+                "Kind",
+                "a volume is converted by enabling standby copies",
+            ));
         }
         (OperationKind::Adoption, _) => {
             return Err(ApiError::field("Kind", "use `POST /volumes/{name}/adopt`"));
         }
-        _ => return Err(ApiError::field("Backup", "a restore needs it, and nothing else has it")),
+        _ => {
+            return Err(ApiError::field(
+                "Backup",
+                "it is required for a restore, and not allowed otherwise",
+            ));
+        }
     };
     let request = ReplaceVolumeData {
         volume_id: find(&api, &call.name).await?.id,
@@ -140,7 +148,7 @@ async fn adopt(api: Api, call: V1<(), wire::Adoption>) -> ApiResult<()> {
         (Err(err), _) => return Err(err),
     };
     let data = match from.unwrap_or_else(|| name.clone()) {
-        path if path.contains('/') => LocalData::Folder(path),
+        path if path.contains('/') => LocalData::Directory(path),
         local => LocalData::Volume(local),
     };
     let node_id = node_id(&api, node).await?;

@@ -7,8 +7,8 @@ use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use shoal_model::control::request::{AdoptDnsName, ChangeEntrance, GetDnsRecords};
-use shoal_model::dns_name::{NameState, NameView, RecordChange};
-use shoal_model::entrance::EntranceChange;
+use shoal_model::ingress::IngressNodesChange;
+use shoal_model::ingress::dns_name::{NameState, NameView, RecordChange};
 use shoal_model::route::Host;
 use shoal_wire::v1::dns as wire;
 use std::net::IpAddr;
@@ -50,7 +50,7 @@ async fn update(api: Api, call: V1<(), wire::DnsRecordsUpdate>) -> ApiResult<()>
             .map(|name| host(name))
             .collect::<ApiResult<_>>()?,
     };
-    ask(&api, ChangeEntrance(Box::new(EntranceChange::Records(change)))).await
+    ask(&api, ChangeEntrance(Box::new(IngressNodesChange::Records(change)))).await
 }
 
 async fn adopt(api: Api, call: V1) -> ApiResult<()> {

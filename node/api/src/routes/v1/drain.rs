@@ -1,6 +1,6 @@
 //! The progress of a node's drain, read from its tasks and their replacements.
 
-use shoal_model::proof::Proof;
+use shoal_model::task::proof::Proof;
 use shoal_model::{Node, Task, TaskState, Timestamp};
 use shoal_wire::v1::review::DrainProgress;
 use std::collections::BTreeSet;

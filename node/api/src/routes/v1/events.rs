@@ -16,7 +16,7 @@ use axum::extract::State;
 use http::Uri;
 use shoal_history::events::Query;
 use shoal_model::NodeId;
-use shoal_model::event::EVENT_FILTER_KEYS;
+use shoal_model::monitoring::event::EVENT_FILTER_KEYS;
 use shoal_wire::v1::event::{EVENTS, EventsQuery, TAIL_EVENTS_MAX};
 
 /// The longest query. It is bounded because it goes to every node, and is compared with every event

@@ -14,8 +14,8 @@ use shoal_model::control::request::ListAllowances;
 use shoal_model::is_named_after;
 use shoal_queries::docker::{AskDocker, DockerRequest};
 use shoal_wire::v1::from_docker::{
-    DataKind, DockerImage, DockerSurvey, EXISTING_DATA, ExistingData, MoveStep, READ_SECRET, STEP,
-    SURVEY, SecretContent, SecretPlace, SurveyRequest, TAKE_IMAGE, TakenImage, UnadoptedData,
+    DataKind, DockerImage, DockerSurvey, EXISTING_DATA, ExistingData, MoveStep, READ_SECRET, SCAN,
+    STEP, SecretContent, SecretPlace, SurveyRequest, TAKE_IMAGE, TakenImage, UnadoptedData,
     WantedVolumes,
 };
 use std::collections::BTreeSet;
@@ -26,7 +26,7 @@ const MOUNTS_MAX: usize = 2_000;
 pub(super) fn routes() -> Vec<Route> {
     vec![
         v1(&EXISTING_DATA, ReadSensitive.deployer(), existing_data),
-        v1(&SURVEY, ReadSensitive.admin(), survey),
+        v1(&SCAN, ReadSensitive.admin(), scan),
         v1(&TAKE_IMAGE, Write.admin(), take_image),
         v1(&READ_SECRET, Write.admin(), read_secret),
         v1(&STEP, Write.admin(), step),
@@ -62,8 +62,8 @@ async fn existing_data(api: Api, call: V1<(), WantedVolumes>) -> ApiResult<Exist
         // If the cluster already has a volume of this name, that is what the user wants, so
         // Docker's data counts only if it is newer or in use.
         let is_known = volumes.iter().any(|volume| volume.name == data.volume);
-        // Stamped volumes are reported only to admins: one whose name fits a deployer's stack may
-        // belong to a stack that the deployer can't see.
+        // Volumes with a generation marker are reported only to admins: one whose name fits a
+        // deployer's stack may belong to a stack that the deployer can't see.
         let is_hidden = !is_admin && data.kind == DataKind::StampedVolume;
         names.contains(&data.volume) && (data.in_use || data.newer || !is_known) && !is_hidden
     };
@@ -101,8 +101,8 @@ async fn allowed_binds(api: &Api, stack: &str) -> ApiResult<BTreeSet<String>> {
     Ok(own.flat_map(|allowance| allowance.allowed).filter_map(path).collect())
 }
 
-async fn survey(api: Api, call: V1<(), SurveyRequest>) -> ApiResult<Vec<DockerSurvey>> {
-    let question = AskDocker::<DockerSurvey>::new(call.name, DockerRequest::Survey(call.body));
+async fn scan(api: Api, call: V1<(), SurveyRequest>) -> ApiResult<Vec<DockerSurvey>> {
+    let question = AskDocker::<DockerSurvey>::new(call.name, DockerRequest::Scan(call.body));
     let nodes = known_nodes(&api)?;
     let mut all = Vec::new();
     for (node, answer) in api.nodes().ask_all(&nodes, &question).await {

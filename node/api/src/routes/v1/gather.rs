@@ -10,7 +10,7 @@ use crate::time::{now, rfc3339};
 use futures_util::stream::{self, BoxStream, SelectAll, StreamExt as _};
 use shoal_history::events::{Frame, Query, Record, node_of};
 use shoal_history::merge::by_time;
-use shoal_model::event::{Event, EventType, Scope};
+use shoal_model::monitoring::event::{Event, EventType, Scope};
 use shoal_model::rpc::RpcError;
 use shoal_model::{NodeId, Timestamp};
 use shoal_spawn::AbortOnDropHandle;

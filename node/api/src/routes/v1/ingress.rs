@@ -8,11 +8,11 @@ use crate::edge::table::Route;
 use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
-use shoal_model::certificate::CertificateState;
 use shoal_model::control::request::{ListRoutes, PlanLabelRoutes};
 use shoal_model::control::{PlannedChange, RouteBackend, RouteState, RouteView};
+use shoal_model::ingress::certificate::CertificateState;
+use shoal_model::route::traefik::LabelRoute;
 use shoal_model::route::{Host, RouteTls};
-use shoal_model::traefik::LabelRoute;
 use shoal_wire::docker::settings::ClusterSettings;
 use shoal_wire::v1::route as wire;
 

@@ -12,13 +12,13 @@ mod cluster_backup;
 mod cluster_volumes;
 mod dns_records;
 mod drain;
-mod entrance;
 mod events;
 mod failed_requests;
 mod from_docker;
 mod gather;
 mod identities;
 mod ingress;
+mod ingress_nodes;
 mod merged_logs;
 mod nodes;
 mod one_offs;
@@ -55,7 +55,7 @@ pub(super) fn routes() -> Vec<Route> {
         cluster_backup::routes,
         cluster_volumes::routes,
         dns_records::routes,
-        entrance::routes,
+        ingress_nodes::routes,
         events::routes,
         failed_requests::routes,
         from_docker::routes,

@@ -7,9 +7,9 @@ use crate::edge::v1::{V1, v1};
 use crate::error::{ApiError, ApiResult};
 use crate::state::Api;
 use shoal_model::control::request::{CreateOneOff, GetTask, RemoveOneOff};
-use shoal_model::error::printable;
-use shoal_model::one_off::{OneOffSpec, VolumeAccess};
+use shoal_model::primitives::error::printable;
 use shoal_model::task::Refusal;
+use shoal_model::task::one_off::{OneOffSpec, VolumeAccess};
 use shoal_model::{Task, TaskId, TaskState};
 use shoal_wire::v1::one_off::{
     self as wire, CREATE_ONE_OFF, GET_ONE_OFF, OneOffTask, REMOVE_ONE_OFF,

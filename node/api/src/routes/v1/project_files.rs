@@ -6,12 +6,12 @@ use crate::edge::table::Route;
 use crate::edge::v1::{query, v1_raw};
 use crate::error::ApiResult;
 use crate::json::Json;
-use crate::routes::image_rights::{build_stack, require_room};
+use crate::routes::image_rights::{build_stack, require_space};
 use crate::state::Api;
 use axum::extract::{Path, Request, State};
 use axum::response::IntoResponse;
 use shoal_engine::EngineError;
-use shoal_model::project_files::repository;
+use shoal_model::storage::uploaded_mount::repository;
 use shoal_wire::v1::stack::{FilesQuery, UPLOAD_FILES, UploadedFiles};
 
 pub(super) fn routes() -> Vec<Route> {
@@ -20,7 +20,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn upload(State(api): State<Api>, Path(stack): Path<String>, request: Request) -> ApiResult {
     build_stack(&api, Some(&stack), &[]).await?;
-    require_room(&api, 1)?;
+    require_space(&api, 1)?;
     let FilesQuery { path, tag } = query(request.uri())?;
     let name = shoal_engine::new_tag(&format!("{}:{tag}", repository(&stack, &path)))?;
     shoal_build::check_name(&stack, &name)?;

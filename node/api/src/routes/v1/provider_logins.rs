@@ -13,7 +13,7 @@ use shoal_http::Url;
 use shoal_model::access::oidc::{Provider, Purpose, SUBJECT, VerifiedToken};
 use shoal_model::access::port::PortView;
 use shoal_model::control::request::{GetAccessPort, GetLoginProviders, LogInByProvider};
-use shoal_model::error::{chain, printable};
+use shoal_model::primitives::error::{chain, printable};
 use shoal_oidc::{BrowserReturn, DeviceAnswer, Flow, Issuer, LoginError, ProviderError};
 use shoal_transport::login_text;
 use shoal_wire::v1::provider as wire;

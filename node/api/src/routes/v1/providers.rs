@@ -18,8 +18,8 @@ use shoal_model::cluster::Redacted;
 use shoal_model::control::request::{
     AddProvider, GetAccessPort, ListIdentities, ListProviders, RemoveProvider,
 };
-use shoal_model::error::chain;
-use shoal_model::id::ProviderId;
+use shoal_model::primitives::error::chain;
+use shoal_model::primitives::id::ProviderId;
 use shoal_transport::login_text::Link;
 use shoal_wire::v1::provider::{self as wire, ProviderType};
 use std::time::Duration;

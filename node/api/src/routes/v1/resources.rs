@@ -15,9 +15,9 @@ use shoal_history::usage::{KEEP_S, POINTS_MAX, Query, Select, Span, merge};
 use shoal_model::Node;
 use shoal_model::access::Role;
 use shoal_model::control::only_match;
-use shoal_model::query::NodeQuery;
 use shoal_model::route::RouteKey;
 use shoal_model::rpc::RpcError;
+use shoal_model::rpc::query::NodeQuery;
 use shoal_queries::questions::{MeasureDisk, PruneDisk, ReadRequestHistory, ReadUsageHistory};
 use shoal_wire::v1::disk::{NODE_DISK, NodeDisk, NodePruned, PRUNE_NODE, PruneNode};
 use shoal_wire::v1::route_traffic::{ROUTE_TRAFFIC, RouteTraffic, TrafficQuery};
@@ -179,7 +179,7 @@ fn find(api: &Api, text: &str) -> ApiResult<Option<Node>> {
         return Ok(None);
     }
     let nodes = known_nodes(api)?;
-    let named = shoal_model::node::named(nodes.iter(), text);
+    let named = shoal_model::cluster::node::named(nodes.iter(), text);
     let rules: [&dyn Fn(&&Node) -> bool; 3] =
         [&|node| node.id.to_string() == text, &|node| named.contains(node), &|node| {
             !text.is_empty() && node.id.to_string().starts_with(text)

@@ -19,7 +19,7 @@ use http::{StatusCode, Uri};
 use shoal_model::control::request::{GetBackupCredentials, RehearseVolume, RestoreVolumes};
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::volume::feed::ListedBackup;
-use shoal_model::volume::history::SnapshotStanding;
+use shoal_model::volume::history::SnapshotStatus;
 use shoal_model::volume::restore::{
     BackupList, Decision, FilePart, FileQuery, Goal, ListKey, NamedVolume, Pick, RestoreAnswer,
 };
@@ -44,7 +44,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&volume::RESTORE_NEW, Write.deployer(), restore_new),
         v1(&volume::BACKUPS, Write.deployer(), backups),
         v1_raw(&wire::FILE, Write.deployer(), file),
-        v1(&wire::REHEARSE, Write.deployer(), rehearse),
+        v1(&wire::TEST_RESTORE, Write.deployer(), test_restore),
     ]
 }
 
@@ -58,7 +58,10 @@ async fn restore(api: Api, call: V1<(), wire::NewRestore>) -> ApiResult<wire::Re
         (Some(text), false) => Some(find_if_known(&api, text).await?),
         (None, true) if body.snapshot.is_none() && body.new_name.is_none() && !body.only => None,
         (None, true) => {
-            return Err(ApiError::field("All", "it goes without `Snapshot`, `As` and `Only`"));
+            return Err(ApiError::field(
+                "All",
+                "it can't be combined with `Snapshot`, `As` or `Only`",
+            ));
         }
         _ => return Err(ApiError::field("Volume", "give either a volume or `All`")),
     };
@@ -147,7 +150,7 @@ async fn request(
     let pick = match (body.snapshot, body.prefer) {
         (Some(start), None) if until.is_none() => Pick::Snapshot(start),
         (Some(_), _) => {
-            return Err(ApiError::field("Snapshot", "it goes without `At` and `Prefer`"));
+            return Err(ApiError::field("Snapshot", "it can't be combined with `At` or `Prefer`"));
         }
         (None, Some(Preference::Known)) => Pick::Known,
         (None, Some(Preference::Newest)) => Pick::Newest,
@@ -252,16 +255,16 @@ async fn backups(api: Api, call: V1<volume::BackupsQuery>) -> ApiResult<Vec<volu
         let others: BTreeSet<_> = others.collect();
         listed.retain(|backup| backup.volume_id.is_none_or(|maker| !others.contains(&maker)));
     }
-    let mut standings = vec![SnapshotStanding::Foreign; listed.len()];
+    let mut standings = vec![SnapshotStatus::Foreign; listed.len()];
     let mut sizes = vec![None; listed.len()];
     let mut accepted = BTreeSet::new();
     for volume in volumes {
         let named = listed.iter().enumerate().filter(|(_, backup)| backup.volume == volume.name);
         let (indexes, named): (Vec<usize>, Vec<&ListedBackup>) = named.unzip();
         let history = volume.backup_history();
-        for (index, entry) in indexes.into_iter().zip(history.judge(volume.id, &named)) {
+        for (index, entry) in indexes.into_iter().zip(history.evaluate(volume.id, &named)) {
             standings[index] = standings[index].min(entry.standing);
-            if volume.status.backups.ledger.as_ref().is_some_and(|it| entry.is_accepted_by(it)) {
+            if volume.status.backups.catalog.as_ref().is_some_and(|it| entry.is_accepted_by(it)) {
                 accepted.insert(entry.backup.snapshot.clone());
             }
             let known = entry.index.and_then(|place| history.known.get(place));
@@ -279,22 +282,22 @@ async fn backups(api: Api, call: V1<volume::BackupsQuery>) -> ApiResult<Vec<volu
 
 fn write_listed(
     backup: ListedBackup,
-    standing: SnapshotStanding,
+    standing: SnapshotStatus,
     size_bytes: Option<u64>,
     accepted: &BTreeSet<String>,
 ) -> volume::ListedBackup {
     volume::ListedBackup {
-        accepted: standing == SnapshotStanding::Unrecorded && accepted.contains(&backup.snapshot),
+        accepted: standing == SnapshotStatus::Unrecorded && accepted.contains(&backup.snapshot),
         snapshot: backup.snapshot,
         at: time::rfc3339(backup.at),
         volume: backup.volume,
         volume_id: backup.volume_id.map(|id| id.to_string()),
         host: backup.host,
         standing: match standing {
-            SnapshotStanding::Known => BackupStanding::Known,
-            SnapshotStanding::Older => BackupStanding::Older,
-            SnapshotStanding::Unrecorded => BackupStanding::Unrecorded,
-            SnapshotStanding::Foreign => BackupStanding::Foreign,
+            SnapshotStatus::Known => BackupStanding::Known,
+            SnapshotStatus::Older => BackupStanding::Older,
+            SnapshotStatus::Unrecorded => BackupStanding::Unrecorded,
+            SnapshotStatus::Foreign => BackupStanding::Foreign,
         },
         with: backup.with,
         instant: backup.instant.map(|id| id.to_string()),
@@ -378,7 +381,7 @@ async fn next_chunk(parts: &mut Call<ReadBackupFile>) -> Result<Option<Vec<u8>>,
     }
 }
 
-async fn rehearse(api: Api, call: V1<(), wire::NewRehearsal>) -> ApiResult<()> {
+async fn test_restore(api: Api, call: V1<(), wire::NewRehearsal>) -> ApiResult<()> {
     let volume_id = find(&api, &call.name).await?.id;
     ask(&api, RehearseVolume { volume_id, id: operation_id(&call.body.id)? }).await
 }

@@ -20,10 +20,10 @@ use shoal_model::control::request::{
     CreateNetwork, CreateSecret, CreateService, GetService, ListSecrets, PlanChanges, SteerService,
 };
 use shoal_model::control::{PlannedTask, ServicePlan, Steering, TaskStep};
-use shoal_model::history::{Rollout, SpecVersion, restored};
 use shoal_model::network::NetworkSpec;
-use shoal_model::schedule::Run;
+use shoal_model::primitives::schedule::Run;
 use shoal_model::secret::SecretKind;
+use shoal_model::service::history::{Rollout, SpecVersion, restored};
 use shoal_model::{NetworkId, SecretId, ServiceId};
 use shoal_wire::v1::plan::{self as planned, Change, PLAN, PlanRequest};
 use shoal_wire::v1::service as wire;

@@ -14,8 +14,8 @@ use shoal_model::control::request::{
     CreateJoinToken, ExplainService, NetworkCheck, RotateNetworkKeys, UpdateCluster,
 };
 use shoal_model::control::{NodeNetworkView, NodeRefusal, TaskExplanation};
-use shoal_model::images::{CopyProgress, SecondCopy};
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::images::{CopyProgress, SecondCopy};
 use shoal_model::rpc::RpcError;
 use shoal_model::task::Refusal;
 use shoal_model::{Node, NodeRole, ServiceId};

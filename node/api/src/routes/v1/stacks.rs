@@ -29,10 +29,10 @@ use shoal_model::control::request::{
     RollBackStack, StageStack, TearDownStack,
 };
 use shoal_model::control::{Deployed, PlannedChange, RouteState, ServiceView, SparedService};
-use shoal_model::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
-use shoal_model::route_probe::{self, ProbeRoutes, RouteResponses};
+use shoal_model::route::probe::{self, ProbeRoutes, RouteResponses};
 use shoal_model::secret::{OnChange, SecretKind, SecretSpec};
 use shoal_model::spec::NodeNetwork;
+use shoal_model::stack::release::{BUILD_LOG_BYTES_MAX, Release, log_tail};
 use shoal_model::stack::{
     self, Condition, Content, Dependency, DeployOptions, Item, Loss, SecretData, StackNetwork,
     StackSecret, StackService,
@@ -143,7 +143,7 @@ async fn probe_routes(api: Api, call: V1) -> ApiResult<Vec<wire::RouteProbe>> {
     let ids: BTreeSet<_> = own.map(|service| service.id).collect();
     routes.retain(|it| ids.contains(&it.service_id) && it.spec.leads_to_tasks());
     routes.retain(|route| !matches!(route.state, RouteState::Stopped | RouteState::Closed));
-    routes.truncate(route_probe::ROUTES_MAX);
+    routes.truncate(probe::ROUTES_MAX);
     let served = routes.iter().filter(|route| route.ready_tasks > 0);
     let keys = served.map(|route| route.spec.key.clone()).collect();
     let question = ProbeRoutes { id: rand::random(), routes: keys };

@@ -9,7 +9,7 @@ use crate::error::ApiResult;
 use crate::state::Api;
 use shoal_model::cluster::Redacted;
 use shoal_model::control::request::{CompareSecrets, EditVariables, GetVariables};
-use shoal_model::variables::VariableEdit;
+use shoal_model::stack::variables::VariableEdit;
 use shoal_wire::v1::variables as wire;
 
 pub(super) fn routes() -> Vec<Route> {

@@ -1,17 +1,17 @@
 //! Decides who is filling a disk. Pure.
 
 use super::level::Level;
-use shoal_model::node::DiskRemedy;
-use shoal_model::rank::Rank;
+use shoal_model::cluster::node::DiskRemedy;
+use shoal_model::task::priority::Priority;
 use std::cmp::Reverse;
 
 /// Bytes or inodes that a container has.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Share {
     pub(super) held: u64,
-    /// The part of `held` that the container has taken since room became short.
+    /// The part of `held` that the container has taken since disk space ran low.
     pub(super) growth: u64,
-    /// Whether the container has contributed to the latest drop in free room.
+    /// Whether the container has contributed to the latest drop in free space.
     pub(super) is_current: bool,
 }
 
@@ -38,10 +38,10 @@ pub(super) enum LastResort {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Suspect {
     /// `None` for a plain container.
-    pub(super) rank: Option<Rank>,
+    pub(super) rank: Option<Priority>,
     pub(super) files: Share,
     /// The part of `files` that has a name, with only the growth that is proven. Databases sort in
-    /// files without a name, and free those by themselves when a write fails.
+    /// files without a name, and free those on their own when a write fails.
     pub(super) layer: Share,
     pub(super) writer: LayerWriter,
     pub(super) log: Share,
@@ -57,7 +57,7 @@ impl Suspect {
     /// Whether it is a task with data whose layer threatens the data of others: the layer is larger
     /// than the floor, and has had a real part in the shortage.
     pub(super) fn endangers_others(&self, level: Level, is_fast: bool) -> bool {
-        self.rank == Some(Rank::WithData)
+        self.rank == Some(Priority::WithData)
             && self.is_beside_data
             && self.layer.held >= level.floor
             && self.layer.growth >= level.floor / 4
@@ -78,13 +78,13 @@ impl Suspect {
     }
 }
 
-/// Whether a container is Shoal's own and has no data, so that it gives way first.
-pub(super) fn may_stop(rank: Option<Rank>) -> bool {
-    rank.is_some_and(|rank| rank < Rank::WithData)
+/// Whether a container is Shoal's own and has no data, so that it is stopped first.
+pub(super) fn may_stop(rank: Option<Priority>) -> bool {
+    rank.is_some_and(|rank| rank < Priority::WithData)
 }
 
 /// Estimates the growth of a container that has not been measured before, from the size of its
-/// `fresh` files. They may only have been rewritten, so the estimate is at most the room that the
+/// `fresh` files. They may only have been rewritten, so the estimate is at most the space that the
 /// disk has `lost` in that time. It is zero if they explain only a small part of that loss.
 pub(super) fn first_growth(fresh: u64, lost: u64) -> u64 {
     if fresh >= lost / 8 { fresh.min(lost) } else { 0 }
@@ -105,7 +105,7 @@ pub(super) fn fillers(suspects: &[Suspect], level: Level) -> Vec<usize> {
     let held: u64 = found.iter().map(|(_, it)| it.share().held).sum();
     let growth: u64 = found.iter().map(|(_, it)| it.share().growth).sum();
     // Above the floor, the growing containers are left alone while their combined growth would fit
-    // into the free room once more.
+    // into the free space once more.
     let is_danger = level.free < level.floor || growth >= level.free;
     if !is_danger || held < level.floor / 4 {
         return Vec::new();
@@ -114,7 +114,7 @@ pub(super) fn fillers(suspects: &[Suspect], level: Level) -> Vec<usize> {
     found.into_iter().map(|(at, _)| at).collect()
 }
 
-/// The one task with data among the [`fillers`] that has to give way, if any. It may use half of
+/// The one task with data among the [`fillers`] that has to be stopped, if any. It may use half of
 /// the floor, unless it is so fast that the node could not stop it in time then.
 pub(super) fn last_resort(suspects: &[Suspect], level: Level, is_fast: bool) -> Option<LastResort> {
     let limit = if is_fast { level.floor } else { level.floor / 2 };
@@ -138,11 +138,11 @@ pub(super) fn last_resort(suspects: &[Suspect], level: Level, is_fast: bool) -> 
 mod tests {
     use super::*;
     use DiskRemedy::{LogEmptied, OnlyNamed, Stopped};
-    use shoal_model::node::DiskShortage;
+    use shoal_model::cluster::node::DiskShortage;
 
-    const BUILD: Option<Rank> = Some(Rank::Chore);
-    const WEB: Option<Rank> = Some(Rank::WithoutData);
-    const DB: Option<Rank> = Some(Rank::WithData);
+    const BUILD: Option<Priority> = Some(Priority::Chore);
+    const WEB: Option<Priority> = Some(Priority::WithoutData);
+    const DB: Option<Priority> = Some(Priority::WithData);
 
     #[test]
     fn at_first_a_filler_is_stopped_only_if_it_is_ours_and_has_no_data() {
@@ -178,7 +178,7 @@ mod tests {
             ("it harms only itself", 0, true, vec![Suspect { is_beside_data: false, ..hog }], None),
             ("it has some temporary files", 0, true, vec![files(DB, 60, 60)], None),
             ("it sorts in deleted files", 0, true, vec![Suspect { layer: hog.log, ..hog }], None),
-            ("a volume takes the room", 0, false, vec![files(DB, 200, 10)], None),
+            ("a volume takes the space", 0, false, vec![files(DB, 200, 10)], None),
             ("it has finished", 0, true, vec![finished], None),
             ("only the worst stops", 0, true, vec![files(DB, 90, 90), hog], Some(1)),
             ("a plain container is worse", 0, true, vec![hog, files(None, 150, 150)], None),
@@ -205,7 +205,7 @@ mod tests {
         }
     }
 
-    fn files(rank: Option<Rank>, held: u64, growth: u64) -> Suspect {
+    fn files(rank: Option<Priority>, held: u64, growth: u64) -> Suspect {
         let files = Share { held, growth, is_current: true };
         Suspect {
             rank,

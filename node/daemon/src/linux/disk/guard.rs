@@ -1,7 +1,8 @@
-//! Keeps the last room of a disk for the data on it.
+//! Reserves the last free space of a disk for application data.
 //!
-//! A thread reads the disk, the more often the less is free. At an alarm the containers are
-//! measured, and those that fill the disk give way. The daemon's own bulk writes ask beforehand.
+//! A thread polls the free space, more often as it shrinks. On an alarm, the containers are
+//! measured, and those that fill the disk are stopped or cleaned up. The daemon's own bulk writes
+//! ask for permission first.
 
 use super::blame::{
     LastResort, LayerWriter, Share, Suspect, fillers, first_growth, last_resort, may_stop,
@@ -18,10 +19,10 @@ use shoal_engine::{
     ContainerInfo, ContainerStatus, DiskAmount, EngineHandle, FileUsage, Footprint, Frozen,
     ListFilter,
 };
-use shoal_model::error::chain;
-use shoal_model::node::{DiskRemedy, DiskShortage};
-use shoal_model::rank::Rank;
+use shoal_model::cluster::node::{DiskRemedy, DiskShortage};
+use shoal_model::primitives::error::chain;
 use shoal_model::task::FILLED_DISK;
+use shoal_model::task::priority::Priority;
 use shoal_model::{ContainerId, Timestamp};
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
@@ -43,7 +44,7 @@ const BRAKE_MAX: Duration = Duration::from_secs(2);
 const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a writer waits for the removal of caches and old releases.
 const CLEANING_WAIT_MAX: Duration = Duration::from_secs(15);
-/// The most bulk writes that may wait at once for room to be freed.
+/// The most bulk writes that may wait at once for space to be freed.
 const WAITING_WRITES_MAX: usize = 256;
 
 /// The guard of the disk that has the containers.
@@ -105,7 +106,7 @@ impl Guard {
         let path = self.path.clone();
         let thread = std::thread::Builder::new().name("shoal-disk".to_owned());
         if let Err(err) = thread.spawn(move || read_levels(&path, &[of_space, of_inodes])) {
-            tracing::error!(%err, "failed to start the thread that guards the disk");
+            tracing::error!(%err, "failed to start the disk monitor thread");
         }
         tokio::join!(self.follow(space), self.follow(inodes), self.admit_writes());
     }
@@ -148,7 +149,7 @@ impl Guard {
         std::future::pending::<()>().await;
     }
 
-    /// Measures the containers, and applies the mildest remedies that bring the room back.
+    /// Measures the containers, and applies the mildest remedies that free enough space.
     async fn respond(&self, alarm: Alarm, all: Vec<Arc<ContainerInfo>>, baselines: &mut Baselines) {
         let alive = self.with_data(&all).into_iter().filter(|info| info.state.status.is_active());
         let with_data: Vec<ContainerId> = alive.map(|info| info.id).collect();
@@ -170,7 +171,7 @@ impl Guard {
         let suspects: Vec<_> = running.iter().map(|it| it.suspect).collect();
         let level = self.level(alarm);
         let mut found = fillers(&suspects, level);
-        tracing::debug!(?alarm, ?level, ?suspects, ?found, "the disk is running out");
+        tracing::debug!(?alarm, ?level, ?suspects, ?found, "the disk is running out of space");
         let stops = found.iter().any(|at| suspects[*at].remedy() == DiskRemedy::Stopped)
             || last_resort(&suspects, level, alarm.is_fast).is_some();
         // Caches and old releases, which can be made again, are removed before any container is
@@ -182,7 +183,7 @@ impl Guard {
                     one.hold = self.hold(&one.info).await;
                 }
             }
-            self.make_room().await;
+            self.make_space().await;
             found = fillers(&suspects, self.level(alarm));
             found.retain(|_| self.is_below(alarm, 2));
         }
@@ -191,8 +192,8 @@ impl Guard {
             .filter(|it| it.is_whole)
             .map(|it| (it.info.id, Baseline::after(it.suspect, alarm, !found.is_empty())))
             .collect();
-        // Containers with the same remedy and rank are dealt with together, or the others would
-        // take the room that the first one frees.
+        // Containers with the same remedy and priority are dealt with together, or the others would
+        // take the space that the first one frees.
         let turn = |at: usize| (suspects[at].remedy(), suspects[at].rank);
         let groups: Vec<&[usize]> = found.chunk_by(|a, b| turn(*a) == turn(*b)).collect();
         for group in groups {
@@ -221,11 +222,11 @@ impl Guard {
         let Level { free, floor, .. } = self.level(alarm);
         let least = free.saturating_sub(floor / 4).max(floor / 4);
         // A very fast writer gets no graceful stop: the stop signal thaws the task, which would
-        // then take the remaining room before it is killed.
+        // then take the remaining space before it is killed.
         if free < least || alarm.last_fall < ALARM_DELAY {
             return;
         }
-        let room_is_spent = async {
+        let space_is_spent = async {
             while self.level(alarm).free >= least {
                 tokio::time::sleep(PAUSE_MIN).await;
             }
@@ -234,7 +235,7 @@ impl Guard {
             stopped = timeout(HOLD_MAX, self.engine.stop_because(id, FILLED_DISK)) => {
                 tracing::debug!(container_id = %id, ?stopped, "a task with data was asked to stop");
             }
-            () = room_is_spent => {}
+            () = space_is_spent => {}
         }
     }
 
@@ -302,8 +303,8 @@ impl Guard {
         timeout(HOLD_WAIT_MAX, self.engine.hold_up(info.id, HOLD_MAX)).await.ok()?
     }
 
-    /// Removes the files or the log of a task's ended container, if they are large and room is
-    /// short. Such a container never runs again, and may have ended because it filled the disk.
+    /// Removes the files or the log of a task's ended container, if they are large and disk space
+    /// is low. Such a container never runs again, and may have ended because it filled the disk.
     async fn clear_ended(&self, task: &Measured, alarm: Alarm) {
         let (Suspect { rank, files, log, .. }, floor) = (task.suspect, alarm.level.floor);
         let floors = if alarm.is_fast { 2 } else { 1 };
@@ -350,26 +351,26 @@ impl Guard {
     async fn admit_writes(&self) {
         let (ask, mut waiting) = mpsc::channel(WAITING_WRITES_MAX);
         let path = self.path.clone();
-        shoal_tree::disk::check_room_with(Box::new(move |file: BorrowedFd<'_>| {
+        shoal_tree::disk::check_space_with(Box::new(move |file: BorrowedFd<'_>| {
             may_write(file, &path, &ask)
         }));
-        let has_room =
-            || Level::read(&self.path).into_iter().flatten().all(Level::has_room_for_chores);
+        let has_space =
+            || Level::read(&self.path).into_iter().flatten().all(Level::has_space_for_chores);
         while let Some(answer) = waiting.recv().await {
             let all = self.containers().await;
             let has_data = self.has_data(&all);
-            if has_data && !has_room() {
-                self.make_room().await;
+            if has_data && !has_space() {
+                self.make_space().await;
             }
-            if answer.try_send(!has_data || has_room()).is_err() {
-                tracing::debug!("a write has not waited for room");
+            if answer.try_send(!has_data || has_space()).is_err() {
+                tracing::debug!("a write did not wait for disk space");
             }
         }
     }
 
-    async fn make_room(&self) {
+    async fn make_space(&self) {
         let spread = self.spread.clone();
-        let cleaning = shoal_spawn::spawn(async move { spread.make_room().await });
+        let cleaning = shoal_spawn::spawn(async move { spread.make_space().await });
         if timeout(CLEANING_WAIT_MAX, cleaning).await.is_err() {
             tracing::debug!("the clean-up of the disk goes on in the background");
         }
@@ -395,7 +396,7 @@ impl Guard {
         let found = all.iter().filter(|info| !may_stop(info.rank())).filter(|info| {
             info.mounts.iter().filter(|mount| mount.holds_data()).any(|mount| match mount.kind {
                 MountPointKind::Volume => has_volumes && mount.plugin.is_none(),
-                MountPointKind::Bind => info.rank() == Some(Rank::WithData),
+                MountPointKind::Bind => info.rank() == Some(Priority::WithData),
                 MountPointKind::Tmpfs | MountPointKind::Image => false,
             })
         });
@@ -417,7 +418,7 @@ impl Guard {
 /// Sends the alarms about space and about inodes, until nobody listens.
 fn read_levels(path: &Path, alarms: &[watch::Sender<Option<Alarm>>; 2]) {
     if let Err(err) = priority::set(shoal_raft::Priority::Realtime) {
-        tracing::debug!(%err, "the disk is guarded at the normal priority");
+        tracing::debug!(%err, "the disk monitor runs at normal priority");
     }
     let (start, mut trends) = (Instant::now(), [Trend::default(), Trend::default()]);
     while !alarms.iter().all(watch::Sender::is_closed) {
@@ -433,13 +434,14 @@ fn read_levels(path: &Path, alarms: &[watch::Sender<Option<Alarm>>; 2]) {
     }
 }
 
-/// Whether a bulk write to `file` may go on. Blocks while room is made on the disk of `guarded`.
+/// Whether a bulk write to `file` may proceed. Blocks while space is freed on the disk of
+/// `guarded`.
 fn may_write(file: BorrowedFd<'_>, guarded: &Path, ask: &mpsc::Sender<SyncSender<bool>>) -> bool {
     let Ok(disk) = fstatvfs(file) else { return true };
     // The disks are compared by size, because an overlayfs has its own device number, but reports
     // the size of the disk below it.
     let is_guarded = || statvfs(guarded).is_ok_and(|own| own.blocks() == disk.blocks());
-    if Level::of(&disk).into_iter().all(Level::has_room_for_chores) || !is_guarded() {
+    if Level::of(&disk).into_iter().all(Level::has_space_for_chores) || !is_guarded() {
         return true;
     }
     let (answer, answered) = sync_channel(1);

@@ -1,15 +1,16 @@
 //! How full a disk is, and when that is an alarm. Only [`Level::read`] is not pure.
 //!
-//! The *floor* is the last room of a disk, which is kept for data. All thresholds are multiples or
-//! parts of it, so that they fit disks of any size, and inodes as well as bytes.
+//! The *floor* is the last free space of a disk, which is reserved for application data. All
+//! thresholds are multiples or parts of it, so that they fit disks of any size, and inodes as well
+//! as bytes.
 
 use nix::sys::statvfs::{Statvfs, statvfs};
-use shoal_model::node::DiskShortage;
+use shoal_model::cluster::node::DiskShortage;
 use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;
 
-/// How far back an alarm looks for what has taken the room.
+/// How far back an alarm looks for what has used up the space.
 pub(super) const LATELY: Duration = Duration::from_secs(10);
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(10);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -50,9 +51,9 @@ impl Level {
         ]
     }
 
-    /// Whether there is room for the daemon's own bulk writes. They stop a little above the floor,
+    /// Whether there is space for the daemon's own bulk writes. They stop a little above the floor,
     /// before any task has to.
-    pub(super) const fn has_room_for_chores(self) -> bool {
+    pub(super) const fn has_space_for_chores(self) -> bool {
         self.free >= self.floor + self.floor / 8
     }
 
@@ -78,7 +79,7 @@ pub(super) struct Alarm {
     pub(super) is_fast: bool,
     /// The time in which the last quarter of a floor was taken, and [`LATELY`] at most.
     pub(super) last_fall: Duration,
-    /// Changes whenever the disk has had room in between.
+    /// Changes whenever the disk has had enough free space in between.
     pub(super) episode: u64,
 }
 

@@ -18,7 +18,7 @@ use level::Level;
 use named::NamedFillers;
 use shoal_agent::images::Spread;
 use shoal_engine::EngineHandle;
-use shoal_model::node::{DiskFiller, DiskShortage};
+use shoal_model::cluster::node::{DiskFiller, DiskShortage};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -88,9 +88,9 @@ impl DiskWatch {
     async fn keep_reserve(&self) {
         loop {
             let (reserve, root) = (Reserve::of(&self.data_root), self.data_root.clone());
-            let has_room =
+            let has_space =
                 move || Level::read(&root).into_iter().flatten().all(|it| it.free >= 2 * it.floor);
-            if shoal_spawn::spawn_blocking(move || reserve.fill(has_room)).await.is_err() {
+            if shoal_spawn::spawn_blocking(move || reserve.fill(has_space)).await.is_err() {
                 return;
             }
             shoal_spawn::beat::pause(RESERVE_PERIOD).await;
@@ -107,12 +107,12 @@ impl DiskWatch {
                 shoal_history::usage::disk_space(&self.data_root)
                     .is_ok_and(|[_, free]| free < ENOUGH_BYTES)
             };
-            let needs_room = is_short || (spread.is_pressed() && is_small());
-            if !needs_room {
+            let needs_space = is_short || (spread.is_pressed() && is_small());
+            if !needs_space {
                 backoff.reset();
                 clean_at = Instant::now();
             } else if Instant::now() >= clean_at {
-                spread.make_room().await;
+                spread.make_space().await;
                 clean_at = Instant::now() + backoff.next_pause();
             }
             shoal_spawn::beat::pause(WATCH_PERIOD).await;
@@ -132,7 +132,7 @@ impl DiskWatch {
                 Some(shortage) => {
                     tracing::warn!(%shortage, %data_root, "the disk is nearly full; this node takes no new tasks");
                 }
-                None => tracing::info!(%data_root, "the disk has room again"),
+                None => tracing::info!(%data_root, "the disk has free space again"),
             }
         }
         now
@@ -147,9 +147,9 @@ pub(crate) fn disk_shortage(
 ) -> Option<DiskShortage> {
     DIRECTORIES.iter().find_map(|name| {
         let disk = nix::sys::statvfs::statvfs(&data_root.join(name)).ok()?;
-        // On a very small disk, the room that is kept for data is more than the minimum.
+        // On a very small disk, the space that is reserved for data is more than the minimum.
         let at_floor = Level::of(&disk).into_iter().find(|level| {
-            if was_short { !level.has_room_for_chores() } else { level.free < level.floor }
+            if was_short { !level.has_space_for_chores() } else { level.free < level.floor }
         });
         if let Some(level) = at_floor.filter(|_| min_free_percent > 0) {
             return Some(level.kind);

@@ -2,9 +2,9 @@
 
 use parking_lot::Mutex;
 use shoal_engine::{ContainerInfo, EngineHandle};
-use shoal_model::event::SERVICE_NAME_LABEL;
-use shoal_model::node::{DiskFiller, DiskRemedy};
-use shoal_model::rank::Rank;
+use shoal_model::cluster::node::{DiskFiller, DiskRemedy};
+use shoal_model::monitoring::event::SERVICE_NAME_LABEL;
+use shoal_model::task::priority::Priority;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,9 +29,9 @@ impl NamedFillers {
         if matches!(remedy, DiskRemedy::ExecKilled | DiskRemedy::Stopped) {
             all.remove(&DiskFiller { remedy: DiskRemedy::OnlyNamed, ..filler.clone() });
         }
-        // A build or a rehearsal is not remembered as a filler, because it reports its own failure,
-        // and is not restarted.
-        if info.rank() != Some(Rank::Chore) {
+        // A build or a restore test is not remembered as a filler, because it reports its own
+        // failure, and is not restarted.
+        if info.rank() != Some(Priority::Chore) {
             all.insert(filler, Instant::now());
         }
         if all.len() > DiskFiller::NAMED_MAX {

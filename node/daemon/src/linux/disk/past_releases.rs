@@ -6,10 +6,10 @@
 use futures_util::StreamExt as _;
 use shoal_history::events::{Frame, Journal, Query};
 use shoal_image::ImageStore;
-use shoal_model::error::chain;
-use shoal_model::event::{Event, EventType, SERVICE_NAME_LABEL};
-use shoal_model::reach::TASK_ID_LABEL;
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
+use shoal_model::messages::task_access::TASK_ID_LABEL;
+use shoal_model::monitoring::event::{Event, EventType, SERVICE_NAME_LABEL};
+use shoal_model::primitives::error::chain;
 use std::collections::BTreeMap;
 
 /// Notes the images that tasks have had, once. What it can't read or note stays on the disk, and

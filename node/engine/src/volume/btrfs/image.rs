@@ -75,7 +75,7 @@ struct Device {
 
 /// The free space of a file system.
 #[derive(Debug, Clone, Copy)]
-pub struct Room {
+pub struct Space {
     pub free_bytes: u64,
     /// What snapshots, copies and images must leave to the tasks.
     pub reserve_bytes: u64,
@@ -88,7 +88,7 @@ enum Leave {
     Ample,
 }
 
-impl Room {
+impl Space {
     pub(super) fn at(path: &Path) -> io::Result<Self> {
         Self::with_reserve(path, RESERVE_BYTES_MAX)
     }
@@ -135,7 +135,7 @@ pub(super) fn mount(image: &Path, top: &Path) -> io::Result<()> {
     attempt()
 }
 
-/// Makes room for `data_bytes` in the image that is mounted at `top`. An image never shrinks.
+/// Grows the image that is mounted at `top` to fit `data_bytes`. An image never shrinks.
 pub(super) fn grow(image: &Path, top: &Path, data_bytes: u64) -> io::Result<()> {
     resize(image, top, image_bytes(data_bytes), Leave::Ample)
 }
@@ -181,14 +181,14 @@ fn image_bytes(data_bytes: u64) -> u64 {
 
 fn allocate(path: &Path, file: &File, bytes: u64, leave: Leave) -> io::Result<()> {
     let needed = bytes.saturating_sub(file.metadata()?.blocks() * 512);
-    let room = Room::with_reserve(
+    let space = Space::with_reserve(
         path,
         match leave {
             Leave::Reserve => RESERVE_BYTES_MAX,
             Leave::Ample => AMPLE_BYTES_MAX,
         },
     )?;
-    let spare = room.free_bytes.saturating_sub(room.reserve_bytes);
+    let spare = space.free_bytes.saturating_sub(space.reserve_bytes);
     if needed > spare {
         let needed = needed.div_ceil(MIB);
         let spare = spare / MIB;

@@ -7,14 +7,14 @@
 //! | in a home | on btrfs | elsewhere |
 //! |---|---|---|
 //! | `btrfs.img`, `fs` | absent | the image, and its mount point |
-//! | `_data` | a subvolume | a link to a subvolume in `fs`, so that it is never an empty directory |
-//! | `snapshots`, `backup_snapshots`, `outgoing` | for standby copies, for backups and for a move | in `fs` |
+//! | `_data` | a subvolume | a link to a subvolume in `fs`, so never an empty directory |
+//! | `snapshots`, `backup_snapshots`, `outgoing` | standby copies, backups, moves | in `fs` |
 
 mod image;
 mod programs;
 mod subvolume;
 
-pub use image::Room;
+pub use image::Space;
 
 use crate::disk;
 use crate::error::{EngineError, Result, chain};
@@ -128,7 +128,7 @@ impl Store {
     /// Makes a store without data in a new home.
     ///
     /// # Errors
-    /// When an image is needed, and has no size or no room.
+    /// When an image is needed, and there is no size or not enough disk space for it.
     pub fn create(home: &Path, size_bytes: Option<u64>) -> Result<Self> {
         disk::create_dir_all(home, 0o700)?;
         let image = home.join(IMAGE);
@@ -179,7 +179,7 @@ impl Store {
     /// Makes an image large enough for this much data. If it is, nothing is written.
     ///
     /// # Errors
-    /// When the disk has no room, or the store is no image.
+    /// When the disk has no space, or the store is no image.
     pub fn grow(&self, size_bytes: u64) -> Result<()> {
         let image = self.home.join(IMAGE);
         image::grow(&image, &self.top, size_bytes).map_err(EngineError::disk("enlarge", &image))
@@ -188,7 +188,7 @@ impl Store {
     /// Adds a step to an image that has run short, up to five times `size_bytes`.
     ///
     /// # Errors
-    /// When the disk has no room, or the store is no image.
+    /// When the disk has no space, or the store is no image.
     pub fn grow_further(&self, size_bytes: u64) -> Result<()> {
         let image = self.home.join(IMAGE);
         image::grow_further(&image, &self.top, size_bytes)
@@ -208,8 +208,8 @@ impl Store {
     ///
     /// # Errors
     /// When the store is gone.
-    pub fn room(&self) -> Result<Room> {
-        Room::at(&self.top).map_err(EngineError::disk("measure", &self.top))
+    pub fn space(&self) -> Result<Space> {
+        Space::at(&self.top).map_err(EngineError::disk("measure", &self.top))
     }
 
     /// The part of the free space that writes which are under way are going to take. Zero if the
@@ -368,8 +368,8 @@ impl Store {
         synced.map_err(EngineError::disk("sync", &self.top))
     }
 
-    /// Frees the space of removed snapshots. After some seconds it returns, and the kernel goes on
-    /// by itself.
+    /// Frees the space of removed snapshots. After some seconds it returns, and the kernel
+    /// continues in the background.
     ///
     /// # Errors
     /// When the disk fails.

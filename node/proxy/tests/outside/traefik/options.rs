@@ -1,5 +1,5 @@
-//! The real Traefik as the judge of the labels for request headers, CORS, compression, rate limits,
-//! HTTPS to the task and pages for errors.
+//! Compares Shoal with the real Traefik on the labels for request headers, CORS, compression, rate
+//! limits, HTTPS to the task and pages for errors.
 
 use super::{CASES_PER_ROUND, Traefik, describe, serve, translate};
 use crate::route_options::{ANN, fetch, secure_task};

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Providers of OpenID Connect on manager1's loopback, with certificates from an authority of their own.
+# Providers of OpenID Connect on manager1's loopback, with certificates from a CA of their own.
 # shellcheck source-path=SCRIPTDIR/..
 . "${BASH_SOURCE%/*}/../lib.sh"
 repository=$(realpath "${BASH_SOURCE%/*}/../../../../..")
@@ -22,6 +22,6 @@ start_oidc_provider() {
     soon ask_provider https://127.0.0.1:9443/.well-known/openid-configuration
 }
 
-# `post PATH JSON CURL_FLAG…` asks a route of a login, as a stranger.
+# `post PATH JSON CURL_FLAG…` asks a route of a login, without credentials.
 post() { api "/shoal/v1/login/$1" -H 'Content-Type: application/json' -d "$2" "${@:3}"; }
 field() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1]])' "$1"; }

@@ -16,7 +16,7 @@ use std::path::Path;
 /// What happens to the data of a project.
 #[derive(Debug, Default)]
 pub(super) struct DataPlan {
-    pub(super) copies: Vec<FolderCopy>,
+    pub(super) copies: Vec<DirectoryCopy>,
     /// The binds with data that stays where it is.
     pub(super) host_paths: Vec<UsedPath>,
     /// The volumes that mount a device.
@@ -34,9 +34,9 @@ pub(super) struct UsedPath {
     pub(super) path: String,
 }
 
-/// A folder on a node that becomes a volume there.
+/// A directory on a node that becomes a volume there.
 #[derive(Debug, Clone)]
-pub(super) struct FolderCopy {
+pub(super) struct DirectoryCopy {
     pub(super) volume: String,
     pub(super) node: String,
     pub(super) node_id: String,
@@ -48,24 +48,24 @@ pub(super) struct FolderCopy {
 }
 
 /// Whether an earlier attempt has made Shoal's data the newest.
-pub(super) fn is_handed_over(surveys: &[DockerSurvey]) -> bool {
-    surveys.iter().all(|survey| survey.handed_over || survey.containers.is_empty())
+pub(super) fn is_handed_over(scans: &[DockerSurvey]) -> bool {
+    scans.iter().all(|scan| scan.handed_over || scan.containers.is_empty())
 }
 
-pub(super) fn silent_nodes(surveys: &[DockerSurvey]) -> impl Iterator<Item = String> {
-    surveys.iter().filter_map(|survey| {
-        let why = survey.error.as_ref()?;
-        Some(format!("node `{}` can't tell what its Docker has: {why}", survey.node))
+pub(super) fn silent_nodes(scans: &[DockerSurvey]) -> impl Iterator<Item = String> {
+    scans.iter().filter_map(|scan| {
+        let why = scan.error.as_ref()?;
+        Some(format!("node `{}` can't list its Docker objects: {why}", scan.node))
     })
 }
 
 /// The containers that run a service, or else those that the move has stopped, or else the last
 /// that has run. A Swarm also keeps older ones, on machines where their volumes are out of date.
 pub(super) fn containers_of<'a>(
-    surveys: &'a [DockerSurvey],
+    scans: &'a [DockerSurvey],
     service: &str,
 ) -> Vec<(&'a DockerSurvey, &'a DockerContainer)> {
-    let all = surveys.iter().flat_map(|node| node.containers.iter().map(move |it| (node, it)));
+    let all = scans.iter().flat_map(|node| node.containers.iter().map(move |it| (node, it)));
     let mut all: Vec<_> = all.filter(|(_, container)| container.service == service).collect();
     let rank = |it: &DockerContainer| {
         (it.running, it.was_running, (!it.was_running).then(|| it.started_at.clone()))
@@ -85,10 +85,10 @@ pub(super) fn confine(service: &mut Service, nodes: &BTreeSet<String>) {
 
 impl DataPlan {
     /// `volumes` are those that the cluster had before this attempt.
-    pub(super) fn of(stack: &Stack, surveys: &[DockerSurvey], volumes: &[Volume]) -> Result<Self> {
-        let mut plan = Self { left_behind: silent_nodes(surveys).collect(), ..Self::default() };
+    pub(super) fn of(stack: &Stack, scans: &[DockerSurvey], volumes: &[Volume]) -> Result<Self> {
+        let mut plan = Self { left_behind: silent_nodes(scans).collect(), ..Self::default() };
         for service in &stack.services {
-            for (node, container) in containers_of(surveys, &service.name) {
+            for (node, container) in containers_of(scans, &service.name) {
                 for mount in &container.mounts {
                     plan.add(service, node, mount, container.was_running)?;
                     if mount.needs_hostname
@@ -104,8 +104,8 @@ impl DataPlan {
         }
         plan.choose_copies()?;
         plan.check_host_paths()?;
-        plan.note_older_data(surveys);
-        plan.spare(volumes, is_handed_over(surveys));
+        plan.note_older_data(scans);
+        plan.spare(volumes, is_handed_over(scans));
         plan.left_behind.sort();
         plan.left_behind.dedup();
         Ok(plan)
@@ -125,17 +125,19 @@ impl DataPlan {
         match (ours.filter(|ours| !ours.source.is_empty()), content) {
             (_, MountContent::System) => {}
             (Some(ours), MountContent::Empty) if is_plain_volume(ours) => {}
-            (Some(ours), MountContent::Folder) if is_plain_volume(ours) => {
+            (Some(ours), MountContent::Directory) if is_plain_volume(ours) => {
                 if let Some(writer) = theirs.other_writers.first() {
                     return Err(CliError::Refused(format!(
-                        "Docker's container `{writer}` is not one of the project, and can write {place}: stop it first"
+                        "Docker's container `{writer}` is not part of the project, and can write \
+                         {place}: stop it first"
                     )));
                 }
                 let Some(volume) = volume_name(ours, theirs) else {
-                    self.left_behind.push(format!("{place}: its volume would get another name here"));
+                    self.left_behind
+                        .push(format!("{place}: its volume would get another name here"));
                     return Ok(());
                 };
-                self.copies.push(FolderCopy {
+                self.copies.push(DirectoryCopy {
                     volume,
                     node: node.node.clone(),
                     node_id: node.node_id.clone(),
@@ -146,14 +148,15 @@ impl DataPlan {
                 });
             }
             (Some(ours), _) if is_plain_volume(ours) => self.left_behind.push(format!(
-                "{place} is no folder on that node's own disk, so it is not copied. In the file, give \
-                 it as an absolute path, or give volume `{}` its driver and options",
+                "{place} is not a directory on that node's own disk, so it is not copied. In the \
+                 file, give it as an absolute path, or give volume `{}` its driver and options",
                 ours.source
             )),
             (Some(ours), _) => self.add_uncopied(service, node, (ours, theirs), &place),
             (None, _) if !theirs.writable => {}
             (None, MountContent::Empty) => {
-                self.notes.insert(format!("{place}: is empty, and has no named volume in the file"));
+                self.notes
+                    .insert(format!("{place}: is empty, and has no named volume in the file"));
             }
             (None, _) => self.left_behind.push(format!(
                 "{place} has no named volume in the file. Mount one there, and it gets a copy"
@@ -175,9 +178,9 @@ impl DataPlan {
             path: theirs.source.clone(),
         };
         let is_same = Path::new(&ours.source) == Path::new(&theirs.source);
-        let is_filled = matches!(theirs.content, MountContent::Folder | MountContent::File);
+        let is_filled = matches!(theirs.content, MountContent::Directory | MountContent::File);
         if ours.kind == Some(MountType::Image) {
-            self.notes.insert(format!("{place}: the files on this computer take its place"));
+            self.notes.insert(format!("{place}: is replaced by the files on this computer"));
         } else if is_filled && !is_same && !ours.source.contains("{{") {
             self.left_behind.push(format!("{place}: the file mounts `{}` there", ours.source));
         } else {
@@ -206,7 +209,7 @@ impl DataPlan {
         )))
     }
 
-    /// Leaves one folder for each volume: that of a running container, if there is one.
+    /// Leaves one directory for each volume: that of a running container, if there is one.
     fn choose_copies(&mut self) -> Result<()> {
         let mut all = std::mem::take(&mut self.copies);
         all.sort_by_key(|copy| !copy.is_live);
@@ -233,10 +236,10 @@ impl DataPlan {
         Ok(())
     }
 
-    fn note_older_data(&mut self, surveys: &[DockerSurvey]) {
-        for node in surveys {
+    fn note_older_data(&mut self, scans: &[DockerSurvey]) {
+        for node in scans {
             let mounts = node.containers.iter().flat_map(|container| &container.mounts);
-            for mount in mounts.filter(|mount| mount.content == MountContent::Folder) {
+            for mount in mounts.filter(|mount| mount.content == MountContent::Directory) {
                 let mut named =
                     self.copies.iter().filter(|it| mount.volume.as_ref() == Some(&it.volume));
                 if let Some(copy) = named.clone().next()
@@ -269,7 +272,9 @@ impl DataPlan {
                     continue;
                 }
                 Some(_) => {
-                    self.notes.insert(format!("volume {name}: its data in Shoal is set aside"));
+                    self.notes.insert(format!(
+                        "volume {name}: its current data in Shoal is kept as a retained volume"
+                    ));
                 }
             }
             self.copies.push(copy);
@@ -277,22 +282,23 @@ impl DataPlan {
     }
 
     /// Checks the plan from after the stop against the one that the user has seen.
-    pub(super) fn check_against(&self, shown: &Self, surveys: &[DockerSurvey]) -> Result<()> {
-        let is_lost = |old: &&FolderCopy| {
-            let node = surveys.iter().find(|node| node.node_id == old.node_id);
-            let mut own = containers_of(surveys, &old.service).into_iter();
+    pub(super) fn check_against(&self, shown: &Self, scans: &[DockerSurvey]) -> Result<()> {
+        let is_lost = |old: &&DirectoryCopy| {
+            let node = scans.iter().find(|node| node.node_id == old.node_id);
+            let mut own = containers_of(scans, &old.service).into_iter();
             node.is_none_or(|node| node.error.is_some())
                 || own.all(|(it, _)| it.node_id != old.node_id)
         };
-        let is_unseen = |new: &&FolderCopy| {
+        let is_unseen = |new: &&DirectoryCopy| {
             let mut named = shown.copies.iter().filter(|old| old.volume == new.volume);
             !new.is_per_node && named.any(|old| old.node_id != new.node_id)
         };
         let moved = shown.copies.iter().find(is_lost).or(self.copies.iter().find(is_unseen));
-        let running = surveys.iter().flat_map(|node| &node.containers).find(|it| it.running);
+        let running = scans.iter().flat_map(|node| &node.containers).find(|it| it.running);
         match moved.map(|copy| &copy.service).or(running.map(|container| &container.service)) {
             Some(service) => Err(CliError::Refused(format!(
-                "Docker's service `{service}` is no longer as the plan has shown it: repeat the command"
+                "Docker's service `{service}` has changed since the plan was made: repeat the \
+                 command"
             ))),
             None => Ok(()),
         }
@@ -309,7 +315,7 @@ impl DataPlan {
     }
 }
 
-impl FolderCopy {
+impl DirectoryCopy {
     /// The volume of the cluster that this would replace.
     pub(super) fn present<'a>(&self, volumes: &'a [Volume]) -> Option<&'a Volume> {
         let mut named = volumes.iter().filter(|volume| volume.name == self.volume);

@@ -54,12 +54,12 @@ impl ComparedPart {
         match self {
             Self::Files { node, path, local } => format!(
                 "{path} on {node} differs from `{local}` here, in {names}. Stop what writes it in \
-                 Docker and copy it here, or for a folder write `x-paths: {{{local}: data}}`, and \
-                 the move takes the server's"
+                 Docker and copy it here, or for a directory write `x-paths: {{{local}: data}}`, \
+                 so that the migration copies the server's data"
             ),
             Self::Settings { service } => format!(
                 "{service} differs in Docker, in {names}. Copy the server's `.env`, override file \
-                 and secrets here, or run the command in the server's folder"
+                 and secrets here, or run the command in the project's directory on the server"
             ),
         }
     }
@@ -67,10 +67,10 @@ impl ComparedPart {
 
 impl LocalProject<'_> {
     /// What to ask the nodes, by the id of the container.
-    pub(super) fn questions(&self, surveys: &[DockerSurvey]) -> BTreeMap<String, WantedPrints> {
+    pub(super) fn questions(&self, scans: &[DockerSurvey]) -> BTreeMap<String, WantedPrints> {
         let mut all = BTreeMap::new();
         for service in &self.stack.services {
-            for (node, container) in containers_of(surveys, &service.name) {
+            for (node, container) in containers_of(scans, &service.name) {
                 let replaced =
                     container.mounts.iter().filter(|it| self.sent_for(service, it).is_some());
                 let trees =
@@ -82,12 +82,12 @@ impl LocalProject<'_> {
         all
     }
 
-    /// `surveys` have the answers to the [questions](Self::questions).
-    pub(super) fn compare(&self, surveys: &[DockerSurvey]) -> Differences {
+    /// `scans` have the answers to the [questions](Self::questions).
+    pub(super) fn compare(&self, scans: &[DockerSurvey]) -> Differences {
         let mut all = BTreeMap::<ComparedPart, BTreeSet<String>>::new();
         let unknown = Fingerprints::default();
         for service in &self.stack.services {
-            for (node, container) in containers_of(surveys, &service.name) {
+            for (node, container) in containers_of(scans, &service.name) {
                 let prints = node.prints.get(&container.id).unwrap_or(&unknown);
                 let names = all
                     .entry(ComparedPart::Settings { service: service.name.clone() })
@@ -140,12 +140,12 @@ impl LocalProject<'_> {
         let spec = &service.spec.task_template.container_spec;
         let secrets = spec.secrets.iter().map(|it| (SecretKind::Secret, "/run/secrets", it));
         let configs = spec.configs.iter().map(|it| (SecretKind::Config, "/", it));
-        let all = secrets.chain(configs).map(|(kind, folder, used)| {
+        let all = secrets.chain(configs).map(|(kind, directory, used)| {
             let found =
                 self.stack.secrets.iter().find(|it| it.kind == kind && it.name == used.name);
             let plain = found.and_then(|it| it.spec.as_ref()).filter(|it| it.templating.is_none());
             let print = plain.and_then(|it| it.data.as_ref()).map(|data| of_bytes(&data.0));
-            (Path::new(folder).join(&used.file.name).display().to_string(), print)
+            (Path::new(directory).join(&used.file.name).display().to_string(), print)
         });
         all.collect()
     }
@@ -163,7 +163,7 @@ impl LocalProject<'_> {
         });
         let dropped = container.mounts.iter().filter(|it| {
             !it.writable
-                && matches!(it.content, MountContent::File | MountContent::Folder)
+                && matches!(it.content, MountContent::File | MountContent::Directory)
                 && successor(service, it).is_none()
                 && !ours.contains_key(&it.target)
         });

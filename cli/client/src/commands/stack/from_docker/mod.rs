@@ -25,7 +25,7 @@ use data::DataPlan;
 use differences::{Differences, LocalProject};
 use nodes::DockerNodes;
 use plan::MovePlan;
-use shoal_model::error::escaped;
+use shoal_model::primitives::error::escaped;
 use shoal_wire::docker::task::{Task, TaskState};
 use shoal_wire::v1::from_docker::{DockerSurvey, MoveAction, SurveyRequest};
 use shoal_wire::v1::stack::DeploymentState;
@@ -45,19 +45,20 @@ pub(super) async fn move_in(
 ) -> Result<()> {
     let name = loaded.stack.name.clone();
     let nodes = DockerNodes { client, project: &name };
-    let surveys = nodes.survey().await?;
-    plan::check_project(&loaded.stack, &surveys)?;
-    let was_handed_over = data::is_handed_over(&surveys);
+    let scans = nodes.scan().await?;
+    plan::check_project(&loaded.stack, &scans)?;
+    let was_handed_over = data::is_handed_over(&scans);
     if has_moved_in(client, &name, was_handed_over).await? {
         if !args.wait.plan {
-            nodes.finish(&surveys).await;
+            nodes.finish(&scans).await;
         }
         return print(&format!(
-            "Stack {name} has moved in already, so nothing was changed. Deploy it without --from-docker.\n"
+            "Stack {name} was already migrated, so nothing was changed. Deploy it without \
+             --from-docker.\n"
         ));
     }
     let volumes = client.v1(&LIST, &[]).send().await?;
-    let (plan, accepted) = show_plan(&nodes, args, &loaded, &surveys, &volumes).await?;
+    let (plan, accepted) = show_plan(&nodes, args, &loaded, &scans, &volumes).await?;
     let mut args = args.clone();
     // Never detach, because only a command that waits can start Docker's containers again after a
     // failure.
@@ -71,7 +72,7 @@ pub(super) async fn move_in(
     if std::io::stdin().is_terminal() && !confirm()? {
         return Err(CliError::refused("nothing was changed"));
     }
-    eprintln!("\nThat was the plan. The move begins.");
+    eprintln!("\nThat was the plan. Starting the migration.");
     nodes.take_images(&plan, &mut loaded.stack).await?;
     nodes.take_secrets(&plan).await?;
     // Upload the project's files and build the images before Docker's containers are stopped. The
@@ -89,7 +90,7 @@ pub(super) async fn move_in(
         if let CliError::Exit(_) = error { error } else { CliError::Exit(1) }
     });
     if outcome.is_ok() {
-        nodes.finish(&surveys).await;
+        nodes.finish(&scans).await;
     } else if !was_handed_over {
         match undo(&nodes, &volumes, &plan.data).await {
             Ok(true) => return outcome,
@@ -98,8 +99,10 @@ pub(super) async fn move_in(
         }
     }
     eprintln!(
-        "Docker's containers stay stopped, also after a reboot, and its volumes are as they were.\n\
-         The way back, without what Shoal's volumes have got since: shoal stack rm --back-to-docker {name}"
+        "Docker's containers stay stopped, also after a reboot, and its volumes are as they \
+         were.\n\
+         To go back to Docker, without the data written in Shoal since: shoal stack rm \
+         --back-to-docker {name}"
     );
     outcome
 }
@@ -107,22 +110,22 @@ pub(super) async fn move_in(
 /// `stack rm --back-to-docker`
 pub(super) async fn go_back(client: &Client, name: &str) -> Result<()> {
     let nodes = DockerNodes { client, project: name };
-    let surveys = nodes.survey().await?;
+    let scans = nodes.scan().await?;
     // A task on a silent node may still write, and Docker's containers there can't be started.
-    if let Some(silent) = data::silent_nodes(&surveys).next() {
+    if let Some(silent) = data::silent_nodes(&scans).next() {
         return Err(CliError::Refused(format!("{silent}\nNothing was changed.")));
     }
-    if surveys.iter().all(|survey| survey.saved_in.is_none()) {
+    if scans.iter().all(|scan| scan.saved_in.is_none()) {
         return Err(CliError::Refused(format!(
             "no node has stopped a project `{name}` in Docker, so nothing was changed"
         )));
     }
-    plan::check_way_back(&surveys)?;
+    plan::check_way_back(&scans)?;
     remove::remove(client, name, false).await?;
-    nodes.resume(&surveys).await?;
+    nodes.resume(&scans).await?;
     print(&format!(
-        "Docker runs {name} again, with its own volumes. What was written since the move stays in \
-         Shoal's: see `shoal volume ls --cluster`.\n"
+        "Docker runs {name} again, with its own volumes. What was written since the migration \
+         stays in Shoal's volumes: see `shoal volume ls --cluster`.\n"
     ))
 }
 
@@ -132,8 +135,9 @@ async fn has_moved_in(client: &Client, name: &str, was_handed_over: bool) -> Res
     }
     if !was_handed_over {
         return Err(CliError::Refused(format!(
-            "stack `{name}` exists in Shoal already. If Docker has the data that you want, run `shoal \
-             stack rm {name}` first: the move then sets the data of its volumes aside"
+            "stack `{name}` exists in Shoal already. If Docker has the data that you want, run \
+             `shoal stack rm {name}` first: the migration then keeps its current data as retained \
+             volumes"
         )));
     }
     let versions = watch::status(client, name).await?.versions;
@@ -146,26 +150,26 @@ async fn show_plan(
     nodes: &DockerNodes<'_>,
     args: &DeployArgs,
     loaded: &Loaded,
-    surveys: &[DockerSurvey],
+    scans: &[DockerSurvey],
     volumes: &[Volume],
 ) -> Result<(MovePlan, Differences)> {
     let stack = &loaded.stack;
     let plan = MovePlan {
-        data: DataPlan::of(stack, surveys, volumes)?,
-        images: plan::images(stack, surveys, args.build),
-        secrets: plan::secrets(&nodes.missing_secrets(stack).await?, surveys)?,
+        data: DataPlan::of(stack, scans, volumes)?,
+        images: plan::images(stack, scans, args.build),
+        secrets: plan::secrets(&nodes.missing_secrets(stack).await?, scans)?,
     };
     let local = LocalProject { stack, sent: &loaded.paths.sent };
     let measure = plan.data.copies.iter().map(|copy| copy.path.clone()).collect();
     let measured =
-        nodes.examine(SurveyRequest { measure, compare: local.questions(surveys) }).await?;
+        nodes.examine(SurveyRequest { measure, compare: local.questions(scans) }).await?;
     let differences = local.compare(&measured);
     print(&plan.describe(stack, &measured))?;
-    plan.check_room(&measured)?;
+    plan.check_space(&measured)?;
     if args.resolve_image != Resolve::Never {
         nodes.check_other_images(&plan, stack).await?;
     }
-    if !data::is_handed_over(surveys) {
+    if !data::is_handed_over(scans) {
         let mut found = existing_data::find(nodes.client, loaded).await?.found;
         found.retain(|data| plan.data.copies.iter().all(|copy| copy.volume != data.volume));
         let mut lacking = plan.data.left_behind.clone();
@@ -186,7 +190,7 @@ async fn take_data(
     accepted: &Differences,
     volumes: &[Volume],
 ) -> Result<()> {
-    let before = nodes.survey().await?;
+    let before = nodes.scan().await?;
     plan::check_project(&loaded.stack, &before)?;
     if !data::is_handed_over(&before) {
         nodes.step(&before, MoveAction::Save, &[]).await?;
@@ -209,7 +213,8 @@ async fn take_data(
     for line in news.iter().map(|line| escaped(line)) {
         if !args.wait.ignore_existing_data {
             return Err(CliError::Refused(format!(
-                "the stop has shown data that the stack would lack: {line}. Or add --ignore-existing-data"
+                "stopping Docker's containers revealed data that the stack would lack: {line}. Or \
+                 add --ignore-existing-data"
             )));
         }
         warn(line);
@@ -228,9 +233,9 @@ async fn undo(nodes: &DockerNodes<'_>, before: &[Volume], data: &DataPlan) -> Re
     if !watch::status(client, project).await.is_err_and(|error| error.is_not_found()) {
         remove::remove(client, project, false).await?;
     }
-    let surveys = nodes.survey().await?;
-    data::silent_nodes(&surveys).for_each(warn);
-    nodes.resume(&surveys).await?;
+    let scans = nodes.scan().await?;
+    data::silent_nodes(&scans).for_each(warn);
+    nodes.resume(&scans).await?;
     eprintln!("No task had started, so Docker runs {project} again.");
     nodes.forget_copies(before, data).await;
     Ok(true)

@@ -1,6 +1,6 @@
-//! The requests of a move. Each can be repeated.
+//! The requests of a migration from Docker. Each is idempotent.
 
-use super::data::{DataPlan, FolderCopy};
+use super::data::{DataPlan, DirectoryCopy};
 use super::plan::{self, MovePlan};
 use crate::client::Client;
 use crate::commands::print;
@@ -14,7 +14,7 @@ use shoal_compose::{Secret, Stack};
 use shoal_wire::docker::secret::SecretSpec;
 use shoal_wire::docker::task_spec::Platform;
 use shoal_wire::v1::from_docker::{
-    DockerSurvey, MoveAction, MoveStep, READ_SECRET, STEP, SURVEY, SurveyRequest, TAKE_IMAGE,
+    DockerSurvey, MoveAction, MoveStep, READ_SECRET, SCAN, STEP, SurveyRequest, TAKE_IMAGE,
     TakenImage,
 };
 use shoal_wire::v1::placement::{ASSIGN_PATH, PathAssignment};
@@ -32,12 +32,12 @@ pub(super) struct DockerNodes<'a> {
 }
 
 impl DockerNodes<'_> {
-    pub(super) async fn survey(&self) -> Result<Vec<DockerSurvey>> {
+    pub(super) async fn scan(&self) -> Result<Vec<DockerSurvey>> {
         self.examine(SurveyRequest::default()).await
     }
 
     pub(super) async fn examine(&self, request: SurveyRequest) -> Result<Vec<DockerSurvey>> {
-        retry(self.client, || self.client.v1(&SURVEY, &[self.project]).body(&request).send()).await
+        retry(self.client, || self.client.v1(&SCAN, &[self.project]).body(&request).send()).await
     }
 
     /// The external secrets and configs that the cluster lacks.
@@ -93,12 +93,12 @@ impl DockerNodes<'_> {
     /// because the other nodes only wait for their tasks to end.
     pub(super) async fn step(
         &self,
-        surveys: &[DockerSurvey],
+        scans: &[DockerSurvey],
         action: MoveAction,
         services: &[String],
     ) -> Result<()> {
         let involved =
-            surveys.iter().filter(|it| !it.containers.is_empty() || !it.services.is_empty());
+            scans.iter().filter(|it| !it.containers.is_empty() || !it.services.is_empty());
         let (managers, others): (Vec<_>, Vec<_>) = involved.partition(|node| node.swarm_manager);
         for node in managers.into_iter().chain(others) {
             self.step_on(node, action, services).await?;
@@ -110,38 +110,40 @@ impl DockerNodes<'_> {
     pub(super) async fn stop(
         &self,
         stack: &Stack,
-        surveys: &[DockerSurvey],
+        scans: &[DockerSurvey],
         services: &[String],
     ) -> Result<()> {
-        let mut writers = plan::swarm_writers(stack, surveys);
+        let mut writers = plan::swarm_writers(stack, scans);
         writers.retain(|name| services.contains(name));
         let mut stopping = pin!(async {
             if !writers.is_empty() {
-                self.step(surveys, MoveAction::WindDown, &writers).await?;
+                self.step(scans, MoveAction::WindDown, &writers).await?;
             }
-            self.step(surveys, MoveAction::Stop, services).await
+            self.step(scans, MoveAction::Stop, services).await
         });
         if let Ok(outcome) = tokio::time::timeout(SLOW_STOP, &mut stopping).await {
             return outcome;
         }
         eprintln!(
-            "A container is still ending, and may be writing its data, so the move waits. If it \
-             hangs, end it with `docker kill` on its machine, and the move goes on."
+            "A container is still stopping, and may be writing its data, so the migration waits. \
+             If it hangs, end it with `docker kill` on its machine, and the migration continues."
         );
         stopping.await
     }
 
     /// Tells the nodes that the stack was deployed. It runs even if they don't hear of it.
-    pub(super) async fn finish(&self, surveys: &[DockerSurvey]) {
-        if let Err(error) = self.step(surveys, MoveAction::Finish, &[]).await {
-            warn(format!("failed to note the end of the move, so repeat the command: {error}"));
+    pub(super) async fn finish(&self, scans: &[DockerSurvey]) {
+        if let Err(error) = self.step(scans, MoveAction::Finish, &[]).await {
+            warn(format!(
+                "failed to record the end of the migration, so repeat the command: {error}"
+            ));
         }
     }
 
     /// Starts what was stopped. If one node fails, the others still do.
-    pub(super) async fn resume(&self, surveys: &[DockerSurvey]) -> Result<()> {
+    pub(super) async fn resume(&self, scans: &[DockerSurvey]) -> Result<()> {
         let mut errors = Vec::new();
-        for node in surveys.iter().filter(|node| node.saved_in.is_some()) {
+        for node in scans.iter().filter(|node| node.saved_in.is_some()) {
             let outcome = self.step_on(node, MoveAction::Resume, &[]).await;
             errors.extend(outcome.err().and_then(|error| error.text()));
         }
@@ -171,7 +173,7 @@ impl DockerNodes<'_> {
         future::try_join_all(adoptions).await.map(drop)
     }
 
-    async fn adopt_one(&self, copy: &FolderCopy, present: Option<&Volume>) -> Result<()> {
+    async fn adopt_one(&self, copy: &DirectoryCopy, present: Option<&Volume>) -> Result<()> {
         let id = new_id()?;
         let (volume, name) = match present {
             Some(volume) => (self.at_rest(volume).await?, volume.id.clone()),
@@ -181,7 +183,8 @@ impl DockerNodes<'_> {
             ),
         };
         let (node, from) = (Some(copy.node_id.clone()), Some(copy.path.clone()));
-        // All volumes are of one instant, because nothing runs on them.
+        // The copies of all volumes are consistent with each other, because nothing is writing to
+        // them.
         let request = Adoption { id, node, from, node_is_off: false, force: true };
         retry(self.client, || self.client.v1(&ADOPT, &[&name]).body(&request).send()).await?;
         follow::operation(self.client, &volume, &request.id).await
@@ -191,7 +194,7 @@ impl DockerNodes<'_> {
     async fn at_rest(&self, volume: &Volume) -> Result<Volume> {
         if volume.operation.is_some() {
             // The error is ignored, because the cancellation is refused if the operation is about
-            // to end by itself.
+            // to finish anyway.
             drop(self.client.v1(&CANCEL, &[&volume.id]).send().await);
         }
         follow::watch(self.client, &volume.id, |now| {
@@ -218,7 +221,7 @@ impl DockerNodes<'_> {
             match forgetting.await {
                 Ok(()) if volume.awaits_data => {}
                 Ok(()) => eprintln!(
-                    "To free the room of its copy, run `shoal volume rm {name}` on {node}."
+                    "To free the disk space of its copy, run `shoal volume rm {name}` on {node}."
                 ),
                 Err(error) => {
                     warn(format!("volume `{name}` stays, with data that is out of date: {error}"))

@@ -1,12 +1,12 @@
-//! What a move takes from Docker, and whether it can work. Pure.
+//! What a migration copies from Docker, and whether it can work. Pure.
 
 use super::data::{DataPlan, confine, containers_of, silent_nodes};
 use crate::commands::stack::images::{is_pin_of, set_image};
 use crate::error::{CliError, Result};
 use crate::render::human;
 use shoal_compose::{LABEL_STACK, Secret, Stack};
-use shoal_model::error::escaped;
-use shoal_model::reference::Reference;
+use shoal_model::image::reference::Reference;
+use shoal_model::primitives::error::escaped;
 use shoal_model::secret::SecretKind;
 use shoal_wire::docker::secret::SecretSpec;
 use shoal_wire::docker::task_spec::Platform;
@@ -30,11 +30,11 @@ pub(super) struct MovePlan {
 }
 
 /// Checks that all of the project is in reach, and in the files.
-pub(super) fn check_project(stack: &Stack, surveys: &[DockerSurvey]) -> Result<()> {
+pub(super) fn check_project(stack: &Stack, scans: &[DockerSurvey]) -> Result<()> {
     let name = &stack.name;
-    let containers = || surveys.iter().flat_map(|node| &node.containers);
-    let services = || surveys.iter().flat_map(|node| &node.services);
-    let is_node = |id: &String| surveys.iter().any(|node| node.swarm_node == *id);
+    let containers = || scans.iter().flat_map(|node| &node.containers);
+    let services = || scans.iter().flat_map(|node| &node.services);
+    let is_node = |id: &String| scans.iter().any(|node| node.swarm_node == *id);
     let running = containers().filter(|it| it.running).map(|it| &it.service);
     let mut names = running.chain(services().map(|service| &service.name));
     let why = if containers().next().is_none() {
@@ -42,13 +42,14 @@ pub(super) fn check_project(stack: &Stack, surveys: &[DockerSurvey]) -> Result<(
             "no node's Docker has a container of a project `{name}`. Give the stack the name that `docker \
              compose ls` or `docker stack ls` shows. If only volumes are left, deploy without --from-docker"
         )
-    } else if containers().any(|it| it.task) && !surveys.iter().any(|node| node.swarm_manager) {
+    } else if containers().any(|it| it.task) && !scans.iter().any(|node| node.swarm_manager) {
         format!(
             "`{name}` runs in a Swarm, and none of its managers is a node here: add one with `shoal machine add`"
         )
     } else if let Some(far) = services().find(|service| !service.nodes.iter().all(is_node)) {
         format!(
-            "service `{}` runs on a machine that is no node here: add it with `shoal machine add`",
+            "service `{}` runs on a machine that is not a node of this cluster: add it with \
+             `shoal machine add`",
             far.name
         )
     } else if let Some(other) = names.find(|it| stack.services.iter().all(|own| own.name != **it)) {
@@ -58,13 +59,13 @@ pub(super) fn check_project(stack: &Stack, surveys: &[DockerSurvey]) -> Result<(
     } else {
         return Ok(());
     };
-    let lines: Vec<_> = [why].into_iter().chain(silent_nodes(surveys)).collect();
+    let lines: Vec<_> = [why].into_iter().chain(silent_nodes(scans)).collect();
     Err(CliError::Refused(lines.join("\n")))
 }
 
 /// Checks that Docker still has what the move has stopped.
-pub(super) fn check_way_back(surveys: &[DockerSurvey]) -> Result<()> {
-    let mut stopped = surveys.iter().flat_map(|node| &node.containers).filter(|it| it.was_running);
+pub(super) fn check_way_back(scans: &[DockerSurvey]) -> Result<()> {
+    let mut stopped = scans.iter().flat_map(|node| &node.containers).filter(|it| it.was_running);
     let lost = stopped.find(|it| {
         (it.removed && !it.task) || it.mounts.iter().any(|mount| mount.source.is_empty())
     });
@@ -78,10 +79,10 @@ pub(super) fn check_way_back(surveys: &[DockerSurvey]) -> Result<()> {
 }
 
 /// The services whose running tasks in a Swarm can write data. Jobs are left to finish.
-pub(super) fn swarm_writers(stack: &Stack, surveys: &[DockerSurvey]) -> Vec<String> {
+pub(super) fn swarm_writers(stack: &Stack, scans: &[DockerSurvey]) -> Vec<String> {
     let writers = stack.services.iter().filter(|service| {
         let mode = &service.spec.mode;
-        let containers = containers_of(surveys, &service.name);
+        let containers = containers_of(scans, &service.name);
         mode.replicated_job.is_none()
             && mode.global_job.is_none()
             && containers.iter().any(|(_, it)| {
@@ -98,15 +99,18 @@ pub(super) fn swarm_writers(stack: &Stack, surveys: &[DockerSurvey]) -> Vec<Stri
 
 /// A sentence for each container with data that was killed, or has failed as it stopped. The move
 /// goes on, because Docker would start the same program on the same files.
-pub(super) fn unclean_ends(surveys: &[DockerSurvey]) -> Vec<String> {
-    let unclean = surveys.iter().flat_map(|node| &node.containers).filter(|it| {
+pub(super) fn unclean_ends(scans: &[DockerSurvey]) -> Vec<String> {
+    let unclean = scans.iter().flat_map(|node| &node.containers).filter(|it| {
         it.was_running
             && !CLEAN_EXITS.contains(&it.exit_code)
-            && it.mounts.iter().any(|mount| mount.writable && mount.content == MountContent::Folder)
+            && it
+                .mounts
+                .iter()
+                .any(|mount| mount.writable && mount.content == MountContent::Directory)
     });
     let sentences = unclean.map(|it| {
         format!(
-            "{} has ended with code {} in Docker, so it may find its data as after a crash",
+            "{} has ended with code {} in Docker, so its data may need crash recovery",
             it.service, it.exit_code
         )
     });
@@ -115,10 +119,10 @@ pub(super) fn unclean_ends(surveys: &[DockerSurvey]) -> Vec<String> {
 
 /// The images that Docker runs under the names in the files. If a name stands for several, as on
 /// machines of two architectures, it is looked up as in any deployment.
-pub(super) fn images(stack: &Stack, surveys: &[DockerSurvey], rebuilds: bool) -> Vec<DockerImage> {
+pub(super) fn images(stack: &Stack, scans: &[DockerSurvey], rebuilds: bool) -> Vec<DockerImage> {
     let mut found = BTreeMap::<&str, BTreeMap<&str, &str>>::new();
     for service in stack.services.iter().filter(|service| !rebuilds || service.build.is_none()) {
-        for (node, container) in containers_of(surveys, &service.name) {
+        for (node, container) in containers_of(scans, &service.name) {
             // Each version of Compose has its own names for what it builds.
             if service.build.is_some() || is_pin_of(&container.image, service.image()) {
                 found
@@ -149,15 +153,15 @@ pub(super) fn pin(stack: &mut Stack, name: &str, digest: &str, platforms: &[Plat
 /// Swarm.
 pub(super) fn secrets(
     missing: &[Secret],
-    surveys: &[DockerSurvey],
+    scans: &[DockerSurvey],
 ) -> Result<Vec<(Secret, SecretPlace)>> {
     let find = |secret: &Secret| {
         let is_config = secret.kind == SecretKind::Config;
-        let place = surveys.iter().flat_map(|node| &node.services).find_map(|service| {
+        let place = scans.iter().flat_map(|node| &node.services).find_map(|service| {
             let path =
                 if is_config { &service.configs } else { &service.secrets }.get(&secret.name)?;
             let (node, task) =
-                containers_of(surveys, &service.name).into_iter().find(|it| it.1.running)?;
+                containers_of(scans, &service.name).into_iter().find(|it| it.1.running)?;
             Some(SecretPlace {
                 node: node.node_id.clone(),
                 container: task.id.clone(),
@@ -172,7 +176,7 @@ pub(super) fn secrets(
                 names.contains(name)
             };
             Some(SecretPlace {
-                node: surveys.iter().find(has_it)?.node_id.clone(),
+                node: scans.iter().find(has_it)?.node_id.clone(),
                 source: if is_config { SecretSource::Config } else { SecretSource::Secret },
                 container: String::new(),
                 name: name.clone(),
@@ -265,19 +269,22 @@ impl MovePlan {
             }
             if !node.services.is_empty() {
                 lines.push(format!(
-                    "{on}: save the specs of the Swarm's services, and remove those"
+                    "{on}: save the specs of the Swarm's services, and remove the services"
                 ));
             }
         }
         lines.extend(self.data.notes.iter().cloned());
         for network in stack.networks.iter().filter(|network| network.spec.is_none()) {
-            lines.push(format!("network {}: what stays in Docker is not on Shoal's", network.name));
+            lines.push(format!(
+                "network {}: containers that stay in Docker are not on Shoal's network",
+                network.name
+            ));
         }
         let lines: String = lines.iter().map(|line| format!("  {}\n", escaped(line))).collect();
         format!("from Docker:\n{lines}\n")
     }
 
-    pub(super) fn check_room(&self, measured: &[DockerSurvey]) -> Result<()> {
+    pub(super) fn check_space(&self, measured: &[DockerSurvey]) -> Result<()> {
         for node in measured {
             let copies = self.data.copies.iter().filter(|copy| copy.node_id == node.node_id);
             let images = self.images.iter().filter(|image| image.node == node.node_id);
@@ -287,13 +294,14 @@ impl MovePlan {
                 .filter_map(|copy| node.sizes.get(&copy.path).copied())
                 .chain(images.map(|container| container.image_bytes.saturating_mul(IMAGE_COPIES)))
                 .fold(0, u64::saturating_add);
-            let room = node.free_bytes - node.free_bytes / RESERVE_DIVISOR;
-            if needed > room {
+            let space = node.free_bytes - node.free_bytes / RESERVE_DIVISOR;
+            if needed > space {
                 return Err(CliError::Refused(format!(
-                    "node `{}` needs {} for the copies, and has room for {}: free some space in its data root",
+                    "node `{}` needs {} for the copies, but has only {} available: free some \
+                     space in its data root",
                     node.node,
                     size(needed),
-                    size(room)
+                    size(space)
                 )));
             }
         }

@@ -1,6 +1,6 @@
-//! Whether a path of the project is files or data. Pure.
+//! Decides whether a relative bind mount is uploaded or becomes a data directory. Pure.
 
-use super::survey::Found;
+use super::scan::Found;
 use shoal_compose::{PathKind, PathSource};
 
 /// All that is known about one path.
@@ -13,7 +13,7 @@ pub(super) struct Facts<'a> {
     /// What the stack remembers.
     pub(super) before: Option<&'a PathSource>,
     pub(super) is_writable: bool,
-    /// A folder around it that is a volume already.
+    /// An enclosing directory that is already a volume.
     pub(super) outer_data: Option<&'a str>,
     /// The data is about to be adopted from Docker's containers.
     pub(super) is_moving_in: bool,
@@ -37,37 +37,40 @@ pub(super) fn choose(facts: &Facts<'_>) -> Choice {
     };
     let was_data = before.map(|source| *source == PathSource::Data);
     match (stated.map(|kind| kind == PathKind::Data).or(was_data), found) {
-        (_, Found::Special) => refuse("it is no file and no folder: bind an absolute path", "host"),
+        (_, Found::Special) => {
+            refuse("it is neither a file nor a directory: bind an absolute path", "host")
+        }
         (Some(true), Found::File { .. }) => Choice::Refuse(format!(
-            "it is a file here, but the stack has a folder for data: to send the file instead, \
-                 write `x-paths: {{{name}: files}}`"
+            "it is a file here, but the stack uses it as a data directory: to send the file \
+             instead, write `x-paths: {{{name}: files}}`"
         )),
-        // The folder was empty at first, as that for Airflow's DAGs is, and has got its sources
-        // since.
+        // The directory was empty at first, like the one for Airflow's DAGs, and source files have
+        // been added since.
         (Some(true), Found::Tracked) if stated.is_none() => refuse(
             &format!(
-                "git tracks files in it, but the stack has a folder for data, which would not get \
-                 them: to send them with each release, write `x-paths: {{{name}: files}}`"
+                "git tracks files in it, but the stack uses it as a data directory, so they would \
+                 not be uploaded: to send them with each release, write `x-paths: {{{name}: \
+                 files}}`"
             ),
             "data",
         ),
         (Some(true), _) => Choice::Data,
         (Some(false), Found::Nothing) => {
-            refuse("it is part of the release, but is missing here: put it back", "data")
+            refuse("it is part of the release, but is missing here: restore it", "data")
         }
         (Some(false), _) if stated.is_some() => Choice::Files,
         (_, Found::File { is_database: true }) => {
-            Choice::Confirm("it is a database of this machine, and would be sent".to_owned())
+            Choice::Confirm("it is a local database, and would be uploaded".to_owned())
         }
         (Some(false), Found::Database(file)) => Choice::Confirm(format!(
-            "`{file}` in it belongs to a database of this machine, and would be sent"
+            "`{file}` in it belongs to a local database, and would be uploaded"
         )),
         (Some(false), _) | (None, Found::File { .. }) => Choice::Files,
-        (None, _) => new_folder(facts),
+        (None, _) => new_directory(facts),
     }
 }
 
-fn new_folder(facts: &Facts<'_>) -> Choice {
+fn new_directory(facts: &Facts<'_>) -> Choice {
     let Facts { name, found, is_writable, outer_data, is_moving_in, .. } = *facts;
     match (found, outer_data) {
         (Found::Tracked, _) => Choice::Files,
@@ -83,7 +86,7 @@ fn new_folder(facts: &Facts<'_>) -> Choice {
         )),
         _ if is_moving_in && is_writable => Choice::Data,
         (Found::Database(file), _) => {
-            Choice::Ask(format!("`{file}` in it belongs to a database of this machine"))
+            Choice::Ask(format!("`{file}` in it belongs to a local database"))
         }
         _ => Choice::Ask("it is not empty, and git does not track it".to_owned()),
     }
@@ -137,10 +140,10 @@ mod tests {
 
     #[test]
     fn a_database_is_never_sent_unasked() {
-        let folder = Found::Database("PG_VERSION".to_owned());
-        check(&folder, "", "Ask");
-        check(&folder, "was files", "Confirm");
+        let directory = Found::Database("PG_VERSION".to_owned());
+        check(&directory, "", "Ask");
+        check(&directory, "was files", "Confirm");
         check(&Found::File { is_database: true }, "was files", "Confirm");
-        check(&folder, "says files", "Files");
+        check(&directory, "says files", "Files");
     }
 }

@@ -1,11 +1,11 @@
-//! The relative paths that a project binds. See docs/reference/project-files.md.
+//! The relative paths that a project binds. See docs/reference/bind-mounts.md.
 //!
-//! `survey` looks at a path on this machine, `choice` decides what it becomes, and `parcel` packs
+//! `scan` looks at a path on this machine, `choice` decides what it becomes, and `parcel` packs
 //! and sends the files. Nothing leaves this machine before every path has been decided.
 
 mod choice;
 mod parcel;
-mod survey;
+mod scan;
 
 use super::objects::warn;
 use crate::args::stack::DeployArgs;
@@ -16,15 +16,15 @@ use crate::error::{CliError, Result};
 use choice::{Choice, Facts};
 use futures_util::future;
 use parcel::Parcel;
+use scan::{Found, Scan};
 use shoal_compose::{BoundPath, PathKind, PathSource, Project, Stack};
-use shoal_model::error::escaped;
-use shoal_model::project_files::volume_key;
+use shoal_model::primitives::error::escaped;
+use shoal_model::storage::uploaded_mount::volume_key;
 use shoal_wire::v1::stack::{Dialect, StackBasis};
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::sync::Arc;
-use survey::{Found, Survey};
 
 pub(super) use parcel::StoredFiles;
 
@@ -47,22 +47,22 @@ pub(super) struct SentPath {
 }
 
 impl Paths {
-    /// Decides what each path becomes, and tells `project`. `folder` is the project's real path.
+    /// Decides what each path becomes, and tells `project`. `directory` is the project's real path.
     pub(super) fn settle(
         project: &mut Project<'_>,
         (stack, basis, stored): (&str, &StackBasis, &StoredFiles),
-        folder: &Path,
+        directory: &Path,
         args: &DeployArgs,
     ) -> Result<Self> {
         let bound = project.bound_paths();
-        let checkout = Arc::new(Checkout::of(folder, project.first_file()));
+        let checkout = Arc::new(Checkout::of(directory, project.first_file()));
         let paths = Self { checkout, ..Self::default() };
         if !project.travels(basis) {
             if let Some(BoundPath { name, local, place, .. }) = bound.last() {
                 warn(escaped(&format!(
                     "{place}: in this stack a relative bind is a path on the server, so `{name}` \
                      means `{}` there. With `x-dialect: compose` at the top of the file, files \
-                     travel with the release and folders for data become volumes",
+                     are uploaded with the release and data directories become volumes",
                     local.display()
                 )));
             }
@@ -73,14 +73,14 @@ impl Paths {
             stack,
             basis,
             stored,
-            folder,
+            directory,
             args,
             bound: &bound,
             stated: project.stated_kinds(),
             settled: BTreeMap::new(),
             paths,
         };
-        for name in sorting.stated.keys().filter(|name| !folder.join(name).exists()) {
+        for name in sorting.stated.keys().filter(|name| !directory.join(name).exists()) {
             if bound.iter().all(|path| path.name != *name) {
                 warn(escaped(&format!("`x-paths` names `{name}`, which no enabled service binds")));
             }
@@ -131,7 +131,7 @@ struct Sorting<'a, 'b> {
     stack: &'a str,
     basis: &'a StackBasis,
     stored: &'a StoredFiles,
-    folder: &'a Path,
+    directory: &'a Path,
     args: &'a DeployArgs,
     bound: &'a [BoundPath],
     stated: BTreeMap<String, PathKind>,
@@ -149,7 +149,7 @@ impl Sorting<'_, '_> {
             return Ok(());
         }
         let before = self.remembered(name);
-        let survey = Survey::of(path, &|inner| self.stays_here(path, inner))?;
+        let scan = Scan::of(path, &|inner| self.stays_here(path, inner))?;
         let overlaps = |other: &&BoundPath| {
             let is_around = path.local.starts_with(&other.local) && other.name != ".";
             is_around || other.local.starts_with(&path.local)
@@ -158,10 +158,10 @@ impl Sorting<'_, '_> {
         let mut outer = name.match_indices('/').map(|(end, _)| &name[..end]);
         let facts = Facts {
             name,
-            found: &survey.found,
+            found: &scan.found,
             stated,
             before: before.as_ref(),
-            is_writable: path.is_writable || (is_written && survey.found == Found::Nothing),
+            is_writable: path.is_writable || (is_written && scan.found == Found::Nothing),
             outer_data: outer.find(|outer| self.remembered(outer) == Some(PathSource::Data)),
             is_moving_in: self.args.from_docker,
         };
@@ -176,14 +176,14 @@ impl Sorting<'_, '_> {
             Choice::Refuse(why) => return Err(CliError::Refused(why)),
         };
         if !is_data {
-            return self.add_files(path, &survey, before.as_ref());
+            return self.add_files(path, &scan, before.as_ref());
         }
-        let is_filled = !matches!(survey.found, Found::Nothing | Found::Placeholders);
-        let note = if is_filled { "; what this machine has in it is not sent" } else { "" };
+        let is_filled = !matches!(scan.found, Found::Nothing | Found::Placeholders);
+        let note = if is_filled { "; its local content is not uploaded" } else { "" };
         let line =
             format!("path {name}: data, in volume {}_{}{note}", self.stack, volume_key(name));
         // Without git, nothing tells new sources from a developer's own data, so the user is told.
-        let may_be_sources = stated.is_none() && survey.found == Found::Untracked;
+        let may_be_sources = stated.is_none() && scan.found == Found::Untracked;
         self.paths.lines.push((line, before != Some(PathSource::Data) || may_be_sources));
         self.settled.insert(name.clone(), PathSource::Data);
         Ok(())
@@ -192,16 +192,18 @@ impl Sorting<'_, '_> {
     fn add_files(
         &mut self,
         path: &BoundPath,
-        survey: &Survey,
+        scan: &Scan,
         before: Option<&PathSource>,
     ) -> Result<()> {
         let name = &path.name;
         // Only `--allow-read` or the user's answer permits sending a path outside of the project.
         // The Compose files can't permit it, because they may be untrusted.
         let mut allowed = self.args.allow_read.iter().filter_map(|path| path.canonicalize().ok());
-        let real = &survey.real;
-        let is_empty = survey.found == Found::Placeholders && survey.entries.len() == 1;
-        if !is_empty && !real.starts_with(self.folder) && !allowed.any(|dir| real.starts_with(dir))
+        let real = &scan.real;
+        let is_empty = scan.found == Found::Placeholders && scan.entries.len() == 1;
+        if !is_empty
+            && !real.starts_with(self.directory)
+            && !allowed.any(|dir| real.starts_with(dir))
         {
             let real = real.display();
             let doubt = format!("it is `{real}`, outside of the project, and would be sent");
@@ -218,11 +220,11 @@ impl Sorting<'_, '_> {
             )?;
         }
         let parcel =
-            Parcel::pack(self.stack, path, survey, &self.paths.checkout, (before, self.stored))?;
+            Parcel::pack(self.stack, path, scan, &self.paths.checkout, (before, self.stored))?;
         let source = PathSource::Files(parcel.image.clone());
         let is_news = before != Some(&source);
         if before.is_some_and(|it| !parcel.is_known_to(it)) && !self.stated.contains_key(name) {
-            check_change(name, &survey.found)?;
+            check_change(name, &scan.found)?;
         }
         let state = match (before, is_news) {
             (None, _) => "new",
@@ -230,11 +232,11 @@ impl Sorting<'_, '_> {
             (_, false) => "unchanged",
         };
         let note = if path.is_writable { "; what a task writes stays on its node" } else { "" };
-        let amount = survey.amount();
+        let amount = scan.amount();
         let line = format!("path {name}: files of the release ({amount}), {state}{note}");
         self.paths.lines.push((line, is_news));
         if self.args.from_docker {
-            let prints = survey.prints().map_err(CliError::file("read", real))?;
+            let prints = scan.prints().map_err(CliError::file("read", real))?;
             self.paths.sent.insert(parcel.image.clone(), SentPath { name: name.clone(), prints });
         }
         self.paths.parcels.push(parcel);
@@ -242,8 +244,8 @@ impl Sorting<'_, '_> {
         Ok(())
     }
 
-    /// Whether the folder at `inner` in `outer` is data or the server's, even if no enabled service
-    /// mounts it now.
+    /// Whether the directory at `inner` in `outer` is a data directory or a server path, even if no
+    /// enabled service mounts it now.
     fn stays_here(&self, outer: &BoundPath, inner: &Path) -> bool {
         let local = outer.local.join(inner);
         let bound = self.bound.iter().find(|other| other.local == local);
@@ -262,13 +264,14 @@ impl Sorting<'_, '_> {
     }
 }
 
-/// Checks new content of a path that the stack remembers as files. Any deployer can make it
-/// remember that, so it is not this user's word for sending a folder.
+/// Checks new content of a path that the stack has recorded as an uploaded bind mount. Any deployer
+/// can record that, so it does not count as this user's consent to upload a directory.
 fn check_change(name: &str, found: &Found) -> Result<()> {
     let way_out = format!("write `x-paths: {{{name}: files}}`");
     match found {
         Found::Placeholders => Err(CliError::Refused(format!(
-            "the stack has files from it, but here it has none: fetch them, or {way_out}"
+            "the stack has uploaded files from this path, but it is empty here: fetch them, or \
+             {way_out}"
         ))),
         Found::Untracked => agree(
             name,
@@ -279,7 +282,7 @@ fn check_change(name: &str, found: &Found) -> Result<()> {
     }
 }
 
-/// Whether the user says that the folder is data.
+/// Asks the user whether the path is a data directory.
 fn ask_kind(name: &str, doubt: &str) -> Result<bool> {
     if has_terminal() {
         eprintln!("`{name}`: {doubt}.");

@@ -1,14 +1,14 @@
-//! The files of one path on their way to the cluster.
+//! Packs the files of one bind mount, and uploads them to the cluster.
 
-use super::survey::Survey;
+use super::scan::Scan;
 use crate::checkout::Checkout;
 use crate::client::Client;
 use crate::error::{CliError, Result};
 use futures_util::{StreamExt as _, future, stream};
 use hyper::body::Bytes;
 use shoal_compose::{BoundPath, PathSource};
-use shoal_model::hash::sha256;
-use shoal_model::project_files::{CONTENT, READ_ONLY_MARK, repository, repository_of};
+use shoal_model::image::hash::sha256;
+use shoal_model::storage::uploaded_mount::{CONTENT, READ_ONLY_MARK, repository, repository_of};
 use shoal_tree::local::Node;
 use shoal_tree::{Entry, TarWriter, TreeNode as _, join, path_of};
 use shoal_wire::docker::image::ImageInspect;
@@ -59,11 +59,11 @@ impl Parcel {
     pub(super) fn pack(
         stack: &str,
         path: &BoundPath,
-        survey: &Survey,
+        scan: &Scan,
         checkout: &Checkout,
         (before, stored): (Option<&PathSource>, &StoredFiles),
     ) -> Result<Self> {
-        let archive = archive(survey, checkout).map_err(CliError::file("pack", &survey.real))?;
+        let archive = archive(scan, checkout).map_err(CliError::file("pack", &scan.real))?;
         let hash = sha256(&archive);
         let mark = if path.is_writable { "" } else { READ_ONLY_MARK };
         let tag = format!("{}{mark}", &hash.hex()[..TAG_DIGITS]);
@@ -108,18 +108,18 @@ impl Parcel {
 
 /// Packs the surveyed files. The archive has only names, modes and content, so each checkout of a
 /// commit gives the same bytes.
-fn archive(survey: &Survey, checkout: &Checkout) -> io::Result<Vec<u8>> {
-    if let Some(err) = &survey.failure {
+fn archive(scan: &Scan, checkout: &Checkout) -> io::Result<Vec<u8>> {
+    if let Some(err) = &scan.failure {
         return Err(io::Error::new(err.kind(), err.to_string()));
     }
     let mut bytes = Vec::new();
     let mut tar = TarWriter(&mut bytes);
-    Node::at(&survey.real)?.walk(&mut |path, node| {
-        if !survey.entries.contains(path) {
+    Node::at(&scan.real)?.walk(&mut |path, node| {
+        if !scan.entries.contains(path) {
             return Ok(false);
         }
         let (Entry { kind, mode, link, size, .. }, file) = node.entry(path)?;
-        let mode = checkout.mode(&survey.real.join(path_of(path)), kind, mode & 0o1777);
+        let mode = checkout.mode(&scan.real.join(path_of(path)), kind, mode & 0o1777);
         let entry = Entry { link, size, ..Entry::new(join(CONTENT.as_bytes(), path), kind, mode) };
         match file {
             Some(mut file) => {

@@ -1,10 +1,10 @@
-//! The ways to the visitors and the clients of another stack.
+//! The ways in which a stack could intercept the clients of another stack.
 
 use super::fixture::{Fixture, has, labels, of_bank, of_stack, web};
 use shoal_model::ServiceSpec;
 use shoal_model::access::allowance::Allowed;
+use shoal_model::route::options::{ErrorPages, PageSource};
 use shoal_model::route::{ForwardAuth, RouteSpec};
-use shoal_model::route_options::{ErrorPages, PageSource};
 use shoal_model::spec::{PortConfig, Protocol, PublishMode};
 
 fn routed(key: &str) -> impl FnOnce(&mut ServiceSpec) + use<> {

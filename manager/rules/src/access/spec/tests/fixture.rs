@@ -1,21 +1,24 @@
 //! A cluster with the stacks `shop` and `bank`, in which an admin writes and a deployer asks.
 
+use crate::Failure;
+use crate::access::exceptions;
 use crate::access::spec::check::Check;
-use crate::{Failure, allowance, network, secret, service};
+use crate::service::{self, network, secret};
 use shoal_model::access::allowance::Allowed;
 use shoal_model::access::{Access, Grant, Role};
 use shoal_model::cluster::Redacted;
-use shoal_model::command::{Command, Object, Outcome, StoreAction};
+use shoal_model::cluster::level;
 use shoal_model::control::request::{ChangeAllowance, CreateSecret};
-use shoal_model::id::AllowanceId;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::network::NetworkAttachment;
+use shoal_model::primitives::id::AllowanceId;
 use shoal_model::rpc::ErrorCode;
 use shoal_model::secret::{OnChange, SecretKind, SecretRef, SecretSpec};
 use shoal_model::spec::{Mount, MountKind};
+use shoal_model::store::command::{Command, Object, Outcome, StoreAction};
 use shoal_model::{
     ClusterSpec, Labels, NetworkId, NetworkSpec, Node, NodeDescription, NodeId, SecretId,
-    ServiceId, ServiceSpec, Timestamp, Volume, VolumeId, level, testing,
+    ServiceId, ServiceSpec, Timestamp, Volume, VolumeId, testing,
 };
 use shoal_store::State;
 
@@ -105,7 +108,7 @@ impl Fixture {
         let stacks = "shop*".parse().unwrap();
         let request = ChangeAllowance { stacks, allow: vec![entry], disallow: Vec::new() };
         let id = AllowanceId::from_bits(self.fresh());
-        self.apply(allowance::change(&self.state, &request, id, false).unwrap().0);
+        self.apply(exceptions::change(&self.state, &request, id, false).unwrap().0);
     }
 
     pub(super) fn secret_ref(&self, name: &str) -> SecretRef {

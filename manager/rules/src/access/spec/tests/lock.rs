@@ -3,8 +3,8 @@
 use super::fixture::{Fixture, bind, has, labels, mounting, text, web};
 use crate::access::spec::lock::{enterable, unlocked};
 use shoal_model::access::allowance::Allowed;
-use shoal_model::command::{Object, StoreAction};
 use shoal_model::route::RouteSpec;
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Service, Task, TaskId, testing};
 
 fn lock(fixture: &Fixture) -> String {

@@ -1,12 +1,12 @@
 //! Stacks whose names nest, and the volumes that are named after both.
 
 use super::fixture::{Fixture, has, labels, mount, of_stack, volume, volume_with, web};
-use crate::allowance;
+use crate::access::exceptions;
 use shoal_model::ServiceSpec;
 use shoal_model::access::allowance::Allowed;
 use shoal_model::control::request::ChangeAllowance;
-use shoal_model::id::AllowanceId;
-use shoal_model::netstate::STACK_LABEL;
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::primitives::id::AllowanceId;
 
 const SHARED: &str = "shop_eu_data";
 
@@ -91,7 +91,7 @@ fn stacks_that_share_a_volume_already_can_still_be_updated() {
     }
     let stacks = "shop*".parse().unwrap();
     let request = ChangeAllowance { stacks, allow: Vec::new(), disallow: vec![entry] };
-    fixture.apply(allowance::change(&fixture.state, &request, AllowanceId::MIN, false).unwrap().0);
+    fixture.apply(exceptions::change(&fixture.state, &request, AllowanceId::MIN, false).unwrap().0);
     for spec in &mut both {
         spec.task.force_update += 1;
         assert_eq!(fixture.refusal_of_admin(spec), "");

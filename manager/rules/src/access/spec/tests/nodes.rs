@@ -6,8 +6,8 @@ use super::fixture::{
 };
 use crate::access::spec::networks::DEFAULT_POOL_NETWORKS_MAX;
 use shoal_model::access::allowance::Allowed;
-use shoal_model::mount::{ImageMount, Submounts};
 use shoal_model::network::{ENDPOINT_SYSCTLS, IpamConfig, LocalDefinition, LocalDriver};
+use shoal_model::spec::mount::{ImageMount, Submounts};
 use shoal_model::spec::{Healthcheck, LogDriver, MountKind, NodeNetwork, Ulimit};
 use shoal_model::{ContainerSpec, NetworkId, NetworkSpec};
 
@@ -234,10 +234,10 @@ fn many_networks_do_not_lead_to_a_subnet_of_choice() {
     let ask = |fixture: &Fixture, count: usize| {
         fixture.ask(|check| (0..count).for_each(|number| check.network(id(number), &spec(number))))
     };
-    let room = DEFAULT_POOL_NETWORKS_MAX - fixture.state.networks().count();
-    assert_eq!(ask(&fixture, room), "");
-    has(&ask(&fixture, room + 1), "default address pool");
-    (0..room).for_each(|number| fixture.add_network(id(number), &spec(number)));
-    assert_eq!(ask(&fixture, room), "");
-    has(&ask(&fixture, room + 1), "default address pool");
+    let capacity = DEFAULT_POOL_NETWORKS_MAX - fixture.state.networks().count();
+    assert_eq!(ask(&fixture, capacity), "");
+    has(&ask(&fixture, capacity + 1), "default address pool");
+    (0..capacity).for_each(|number| fixture.add_network(id(number), &spec(number)));
+    assert_eq!(ask(&fixture, capacity), "");
+    has(&ask(&fixture, capacity + 1), "default address pool");
 }

@@ -4,13 +4,13 @@ use super::fixture::{
     BANK_NETWORK, Fixture, has, labels, mount, mounting, network_spec, of_bank, of_stack,
     secret_spec, volume, volume_with, web,
 };
-use crate::volumes::review;
+use crate::data::volumes::review;
 use shoal_model::access::allowance::Allowed;
-use shoal_model::command::{Object, StoreAction};
-use shoal_model::netstate::STACK_LABEL;
-use shoal_model::placement::{Affinity, AffinityKind};
+use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::secret::{SecretKind, SecretRef, SecretSpec};
+use shoal_model::spec::placement::{Affinity, AffinityKind};
 use shoal_model::stack::{Content, Item, SecretData, StackNetwork, StackSecret, StackService};
+use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::{BackupPolicy, Repository, Retention, VolumePolicy};
 use shoal_model::{Cluster, NetworkId, SecretId, ServiceSpec, Volume};
 use std::time::Duration;
@@ -164,7 +164,7 @@ fn a_version_copies_no_secret_of_another_stack() {
 fn no_secret_steers_the_cluster_or_another_stack() {
     let mut fixture = Fixture::new();
     let mut certificate = secret_spec("shop", "tls");
-    certificate.labels.extend(labels(&[(shoal_model::certificate::SECRET_LABEL, "")]));
+    certificate.labels.extend(labels(&[(shoal_model::ingress::certificate::SECRET_LABEL, "")]));
     has(&fixture.ask(|check| check.secret(&certificate)), "set the label `shoal.certificate`");
 
     let file = SecretSpec { kind: SecretKind::Config, ..secret_spec("shop", "traefik") };

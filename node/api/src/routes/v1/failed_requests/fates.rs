@@ -4,10 +4,12 @@
 //! Those hold no text of a program, and a fate is therefore fit for a viewer.
 
 use shoal_history::events::{Query, node_of};
-use shoal_model::event::{Event, EventType, SERVICE_ID_LABEL, SERVICE_NAME_LABEL, Scope};
-use shoal_model::failed_requests::{Cause, FailedRequest};
-use shoal_model::rank::Shortage;
-use shoal_model::reach::TASK_ID_LABEL;
+use shoal_model::messages::task_access::TASK_ID_LABEL;
+use shoal_model::monitoring::event::{
+    Event, EventType, SERVICE_ID_LABEL, SERVICE_NAME_LABEL, Scope,
+};
+use shoal_model::route::failed_requests::{Cause, FailedRequest};
+use shoal_model::task::priority::Shortage;
 use shoal_model::{NodeId, ServiceId, Task, TaskId, TaskState, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +19,7 @@ const SKEW: Duration = Duration::from_secs(3);
 /// How much later a node notices a kill that its container has survived.
 const KILL_DELAY: Duration = Duration::from_secs(10);
 /// How much later an unhealthy task has ended, or a dead node is declared down.
-const VERDICT_DELAY: Duration = Duration::from_secs(30);
+const OUTCOME_DELAY: Duration = Duration::from_secs(30);
 /// How long before a request its service may have lost its last task, or that task its node.
 const OUTAGE_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// How long before a request the release or the drain that cut it off may have begun.
@@ -192,7 +194,7 @@ impl Fates {
         let task_id = record.task_id?;
         let (at, fate) = match record.cause {
             Cause::Unreachable => {
-                (self.node_down(record.node_id, record.at, end.plus(VERDICT_DELAY)))
+                (self.node_down(record.node_id, record.at, end.plus(OUTCOME_DELAY)))
                     .or_else(|| self.departure(record, task_id))
             }
             Cause::ConnectionClosed | Cause::BrokenBody | Cause::ConnectionRefused => (self
@@ -224,8 +226,8 @@ impl Fates {
     fn departure(&self, record: &FailedRequest, id: TaskId) -> Option<(Timestamp, Fate)> {
         let (task, end) = (self.tasks.get(&id)?, end_of(record));
         let begin = before(record.at, SKEW);
-        let earlier = task.turns.range(before(begin, VERDICT_DELAY)..begin).next_back();
-        let turns = earlier.into_iter().chain(task.turns.range(begin..=end.plus(VERDICT_DELAY)));
+        let earlier = task.turns.range(before(begin, OUTCOME_DELAY)..begin).next_back();
+        let turns = earlier.into_iter().chain(task.turns.range(begin..=end.plus(OUTCOME_DELAY)));
         let was_back = |at: Timestamp| {
             at < record.at && task.turns.range(at..end).any(|(_, turn)| turn.is_none())
         };

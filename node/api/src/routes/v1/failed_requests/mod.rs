@@ -26,10 +26,10 @@ use crate::time::{now, parse_time};
 use fates::Fates;
 use futures_util::stream::{self, StreamExt as _};
 use shoal_history::events::Frame;
-use shoal_model::failed_requests::{
+use shoal_model::route::RouteKey;
+use shoal_model::route::failed_requests::{
     ANSWER_RECORDS_MAX, FailedRequest, PATH_BYTES_MAX, ReadFailedRequests, RequestId, thin,
 };
-use shoal_model::route::RouteKey;
 use shoal_model::{Node, Service};
 use shoal_wire::v1::failed_requests::{FAILED_REQUESTS, FailedRequests, RequestsQuery};
 use sight::Sight;

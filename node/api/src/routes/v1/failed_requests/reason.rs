@@ -1,7 +1,7 @@
 //! The reason of a request in words.
 
 use super::fates::{Fate, Finding, end_of};
-use shoal_model::failed_requests::{Cause, FailedRequest, Kind};
+use shoal_model::route::failed_requests::{Cause, FailedRequest, Kind};
 use std::time::Duration;
 
 /// A task that ends later than this after the request may have ended for another cause.
@@ -35,23 +35,23 @@ fn seen(record: &FailedRequest) -> &'static str {
         Cause::Held => "the request had to wait until a task could take it",
         Cause::NoTask => "no task was ready",
         Cause::Stopped => "the service was scaled to zero",
-        Cause::ConnectionRefused => "the task took no connection at the route's port",
+        Cause::ConnectionRefused => "the task accepted no connection on the route's port",
         Cause::Unreachable => "the task could not be reached over the network",
         Cause::ConnectionClosed => "the task closed the connection without an answer",
         Cause::InvalidAnswer => "the task's answer was not valid HTTP",
         Cause::TimedOut => "the task did not answer in time",
         Cause::BrokenBody => "the task broke off in the middle of its answer",
-        Cause::GaveUp => "the visitor gave up waiting for the task",
+        Cause::GaveUp => "the client gave up waiting for the task",
         Cause::ProxyExhausted => {
             "the ingress node had no port, file or memory left for a connection"
         }
         Cause::LoginUnavailable => "the route's login could not be checked",
         Cause::BrokenRoute => "the proxy could not use one of the route's options",
-        Cause::LoginRefused => "the route's login refused the visitor",
-        Cause::NotAllowed => "the route was closed to this visitor",
-        Cause::RateLimited => "the visitor sent too many requests",
+        Cause::LoginRefused => "the route's login refused the client",
+        Cause::NotAllowed => "the route was closed to this client",
+        Cause::RateLimited => "the client sent too many requests",
         Cause::BodyTooLarge => "the request was larger than the route allows",
-        Cause::BadRequest => "the visitor's request was malformed or incomplete",
+        Cause::BadRequest => "the client's request was malformed or incomplete",
     }
 }
 
@@ -62,7 +62,7 @@ fn told(fate: Fate) -> String {
         Fate::LostProcess(it) => {
             format!("had a process killed for lack of memory ({})", it.clause())
         }
-        Fate::Exited(0) => "ended by itself with exit code 0".to_owned(),
+        Fate::Exited(0) => "exited with code 0".to_owned(),
         Fate::Exited(code @ 129..=192) => {
             format!("ended with exit code {code} (signal {})", code - 128)
         }

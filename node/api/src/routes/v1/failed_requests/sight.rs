@@ -6,7 +6,7 @@
 use crate::error::{ApiError, ApiResult};
 use http::StatusCode;
 use shoal_model::access::{Access, Role};
-use shoal_model::failed_requests::{FailedRequest, ReadFailedRequests};
+use shoal_model::route::failed_requests::{FailedRequest, ReadFailedRequests};
 use shoal_model::{Service, ServiceId};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,12 +5,12 @@ use super::groups::Report;
 use super::reason;
 use super::sight::Sight;
 use shoal_model::access::{Access, Grant, Role};
-use shoal_model::event::{
+use shoal_model::messages::netstate::STACK_LABEL;
+use shoal_model::messages::task_access::TASK_ID_LABEL;
+use shoal_model::monitoring::event::{
     Event, EventType, NODE_ID_LABEL, SERVICE_ID_LABEL, SERVICE_NAME_LABEL, Scope,
 };
-use shoal_model::failed_requests::{Cause, FailedRequest, ReadFailedRequests};
-use shoal_model::netstate::STACK_LABEL;
-use shoal_model::reach::TASK_ID_LABEL;
+use shoal_model::route::failed_requests::{Cause, FailedRequest, ReadFailedRequests};
 use shoal_model::{NodeId, ServiceId, TaskId, Timestamp, testing};
 use std::collections::{BTreeMap, BTreeSet};
 

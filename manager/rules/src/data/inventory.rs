@@ -1,0 +1,91 @@
+//! The one list of the data that a node has. Every command that asks what a node's drain, removal
+//! or loss would cost matches on [`NodeData`] without a wildcard.
+
+use crate::data::database::is_data_directory;
+use crate::data::host_paths::holders;
+use crate::data::volumes::anonymous;
+use shoal_model::{NodeId, Volume};
+use shoal_store::State;
+use std::collections::BTreeSet;
+
+/// One piece of data on a node. Only a [`Self::Volume`] can have backups and standby copies.
+#[derive(Debug, Clone, PartialEq)]
+pub enum NodeData<'a> {
+    /// A named volume whose primary node this is. `shoal volume move` moves it, and its tasks wait
+    /// for it.
+    Volume(&'a Volume),
+    /// A path of the node that a service has written. Only the user can copy it, and its tasks wait
+    /// for it.
+    HostPath { path: String, service: String },
+    /// Files that no task waits for: on another node it starts without them.
+    Unmanaged(Unmanaged),
+}
+
+/// Written files that stay behind when their task moves.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Unmanaged {
+    /// An anonymous volume at `target`, such as an image's `VOLUME`. `shoal volume adopt` copies it
+    /// into a named volume.
+    AnonymousVolume { service: String, target: String },
+    /// An uploaded bind mount at `target`.
+    UploadedBind { target: String },
+}
+
+/// All data of services on the node.
+pub fn on_node(state: &State, id: NodeId) -> Vec<NodeData<'_>> {
+    let mut unmanaged = BTreeSet::new();
+    let tasks = state.tasks_by_node(id).filter(|it| !it.of_job && anonymous::is_holder(state, it));
+    for task in tasks {
+        // A node reports a write only after a while, and a database always writes.
+        let volumes = task.status.anonymous_volumes.iter();
+        let written = volumes.filter(|it| it.has_data || is_data_directory(&it.target));
+        unmanaged.extend(written.map(|volume| Unmanaged::AnonymousVolume {
+            service: task.service_name.clone(),
+            target: volume.target.clone(),
+        }));
+    }
+    let copies = state.project_copies().filter(|it| it.node_id == id && it.written.is_some());
+    unmanaged.extend(copies.map(|copy| Unmanaged::UploadedBind { target: copy.target.clone() }));
+    let paths = holders::held(state, id).into_iter().map(|(path, service)| NodeData::HostPath {
+        path: path.to_string(),
+        service: service.to_string(),
+    });
+    let volumes = state.volumes_by_node(id).map(|volume| NodeData::Volume(volume));
+    volumes.chain(paths).chain(unmanaged.into_iter().map(NodeData::Unmanaged)).collect()
+}
+
+impl Unmanaged {
+    /// Whether the files are known to be a database's.
+    pub fn is_database(&self) -> bool {
+        matches!(self, Self::AnonymousVolume { target, .. } if is_data_directory(target))
+    }
+
+    /// How to keep the files, as an instruction.
+    pub fn advice(&self) -> String {
+        match self {
+            Self::AnonymousVolume { service, .. } => {
+                format!("`shoal svc explain {service}` shows how to move it into a named volume")
+            }
+            Self::UploadedBind { .. } => "copy the files with `shoal svc cp`".to_owned(),
+        }
+    }
+}
+
+/// A noun phrase. The paths are a node's words, so they are escaped.
+impl std::fmt::Display for Unmanaged {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        use shoal_model::primitives::error::escaped;
+        match self {
+            Self::AnonymousVolume { service, target } => {
+                write!(f, "the anonymous volume at `{}` of service `{service}`", escaped(target))
+            }
+            Self::UploadedBind { target } => {
+                write!(
+                    f,
+                    "what tasks have written to the uploaded bind mount at `{}`",
+                    escaped(target)
+                )
+            }
+        }
+    }
+}

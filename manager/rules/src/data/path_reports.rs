@@ -1,0 +1,11 @@
+//! What the leader asks the nodes about their paths, and what they answer.
+
+use shoal_model::NodeId;
+use shoal_model::storage::host_path::PathReport;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The paths that each node is asked about.
+pub type PathQuestions = BTreeMap<NodeId, BTreeSet<String>>;
+
+/// What each node has answered, by the path.
+pub type PathAnswers = BTreeMap<NodeId, BTreeMap<String, PathReport>>;

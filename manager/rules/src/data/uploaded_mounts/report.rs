@@ -1,0 +1,87 @@
+//! Reports each modified copy of an uploaded bind mount, for the services that mount it, or else
+//! for its node.
+
+use super::scan::{is_in_use, mounts};
+use shoal_model::monitoring::sentence::Sentence;
+use shoal_model::sentence;
+use shoal_model::storage::uploaded_mount::{ProjectCopy, copy_name};
+use shoal_model::{NodeId, Service, TaskState};
+use shoal_store::{State, holds_node};
+
+/// A written copy of the files that a service mounts.
+pub struct Report<'a> {
+    state: &'a State,
+    service: &'a Service,
+    copy: &'a ProjectCopy,
+    /// A task of the service runs on another node, and so does not see what was written.
+    is_missed: bool,
+}
+
+/// The written copies of the service's files, the gravest first.
+pub fn of_service<'a>(state: &'a State, service: &'a Service) -> Vec<Report<'a>> {
+    let report = |copy: &'a ProjectCopy| {
+        let is_missed = state.tasks_by_service(service.id).any(|task| {
+            holds_node(task)
+                && task.desired == TaskState::Running
+                && task.node_id != Some(copy.node_id)
+        });
+        Report { state, service, copy, is_missed }
+    };
+    let own = written(state).filter(|copy| mounts(&service.spec.task, copy));
+    let mut reports: Vec<_> = own.map(report).collect();
+    reports.sort_by_key(|report| (!report.is_stranded(), !report.is_missed));
+    reports
+}
+
+/// The local volumes of the node with written copies that no service mounts any more.
+pub fn set_aside(state: &State, node_id: NodeId) -> Vec<String> {
+    let here = written(state).filter(|copy| copy.node_id == node_id);
+    let unused = here.filter(|copy| !state.live_services().any(|it| mounts(&it.spec.task, copy)));
+    unused.map(|copy| copy_name(&copy.image)).collect()
+}
+
+impl Report<'_> {
+    /// Whether the service runs, and no task has what was written.
+    pub fn is_stranded(&self) -> bool {
+        self.is_missed && !is_in_use(self.state, self.copy)
+    }
+
+    /// One line, with no name that a task has chosen.
+    pub fn reason(&self) -> Sentence {
+        let effect = if self.is_missed {
+            "its tasks on other nodes don't see that"
+        } else {
+            "those writes would be lost with the node"
+        };
+        sentence!(
+            "the uploaded bind mount at `{path}` of service `{service}` was written to on node \
+             `{node}`, and {effect}",
+            path = Sentence::owned(&self.copy.target, self.service.stack()),
+            service = Sentence::owned(&self.service.spec.name, self.service.stack()),
+            node = Sentence::public(self.state.node_name(self.copy.node_id)),
+            effect
+        )
+    }
+
+    /// What the user can do. It leaves out the end of the volume's name, which would let a viewer
+    /// confirm a guess at the files.
+    pub fn way_out(&self) -> String {
+        let keep = "If that is data, make it a volume: see \"What tasks write\" in the reference \
+                    on relative bind mounts.";
+        if !self.is_missed {
+            return keep.to_owned();
+        }
+        let volume = copy_name(&self.copy.image);
+        format!(
+            "{keep} `shoal svc update --force {}` brings the tasks to that node, if it can take \
+             them and they have written nothing on their own. To discard the data, remove the \
+             volume `{}…` there.",
+            self.service.spec.name,
+            volume.trim_end_matches(|letter: char| letter.is_ascii_hexdigit())
+        )
+    }
+}
+
+fn written(state: &State) -> impl Iterator<Item = &ProjectCopy> {
+    state.project_copies().map(|copy| &**copy).filter(|copy| copy.written.is_some())
+}

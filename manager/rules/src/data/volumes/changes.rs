@@ -1,0 +1,213 @@
+//! The changes of a volume that both the user and the leader's loop make.
+
+use shoal_model::cluster::level;
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::volume::found::Doubt;
+use shoal_model::volume::restore_test::RestoreTests;
+use shoal_model::volume::status::{Backups, Failure, Outcome};
+use shoal_model::volume::{DataSource, Fate, Layout, Operation, Snapshots, Step, VolumePolicy};
+use shoal_model::{NodeId, OperationId, Timestamp, Volume};
+use shoal_store::State;
+
+/// The action that stores a changed volume.
+pub fn update(volume: Volume) -> StoreAction {
+    StoreAction::Update(Object::Volume(Box::new(volume)))
+}
+
+/// An operation at its first step, whose primary node is reachable.
+pub const fn operation(
+    id: OperationId,
+    source: DataSource,
+    target: NodeId,
+    now: Timestamp,
+) -> Operation {
+    let step = Step::Staging;
+    Operation {
+        id,
+        source,
+        target,
+        step,
+        started_at: now,
+        stopped_at: None,
+        is_holder_off: false,
+        snapshot: None,
+        next_epoch: None,
+    }
+}
+
+/// What the user calls the operation.
+pub fn operation_name(volume: &Volume, operation: &Operation) -> &'static str {
+    let earlier = volume.status.former.last().filter(|_| operation.step == Step::Activating);
+    match operation.source {
+        DataSource::Holder
+            if operation.target == earlier.map_or(volume.node_id, |earlier| earlier.node_id) =>
+        {
+            "conversion"
+        }
+        DataSource::Holder => "move",
+        DataSource::Copy => "failover",
+        DataSource::Backup { .. } => "restore",
+        DataSource::Empty => "reset",
+        DataSource::Local(_) => "adoption",
+    }
+}
+
+/// Ends the volume's operation. With an error it is given up.
+pub fn end_operation(volume: &mut Volume, error: Option<String>, now: Timestamp) {
+    let Some(Operation { id, source, started_at, stopped_at, .. }) = volume.status.operation.take()
+    else {
+        return;
+    };
+    let stopped_for = now.since(stopped_at.unwrap_or(now));
+    volume.status.last_operation =
+        Some(Outcome { id, source, at: now, stopped_for, error, started_at: Some(started_at) });
+}
+
+/// The change of a volume in a state that may be weeks old. Its operation may have ended or been
+/// cancelled since, and its primary node may no longer be fenced, or no longer be the primary.
+/// Below its `level` 9 no node could say so.
+pub fn after_recovery(stored: &Volume, level: u32, now: Timestamp) -> Option<StoreAction> {
+    let mut volume = stored.clone();
+    if volume.status.operation.as_ref().is_some_and(|operation| operation.step < Step::Activating) {
+        end_operation(&mut volume, Some("the cluster was recovered".to_owned()), now);
+    }
+    volume.status.is_failover_armed = false;
+    // Its preview is no longer being removed.
+    if std::mem::take(&mut volume.status.is_discarded) {
+        let status = &mut volume.status;
+        status.awaits_data = false;
+        status.former.retain(|former| former.epoch < stored.epoch);
+        status.former.iter_mut().for_each(|former| former.fate = Fate::Keep);
+    }
+    if level >= shoal_model::cluster::level::V0_2 && volume.has_local_data() {
+        volume.status.doubt.get_or_insert(Doubt::Recovered);
+    }
+    (volume != *stored).then(|| update(volume))
+}
+
+/// Marks every copy from before `now` as useless, because the volume's data was replaced then. The
+/// new data has `epoch`.
+pub fn forget_history(volume: &mut Volume, epoch: u64, now: Timestamp) {
+    let status = &mut volume.status;
+    status.history_first_epoch = epoch;
+    status.backups.overlooked = None;
+    (status.history_began_at, status.size_bytes) = (now, None);
+    for copy in &mut status.copies {
+        copy.as_of = None;
+        copy.snapshots.clear();
+    }
+}
+
+/// Ends the backup that is wanted, if there is one.
+pub fn fail_backup(backups: &mut Backups, reason: String, at: Timestamp) {
+    if let Some(id) = backups.abandon() {
+        backups.last_failure = Some(Failure { id, at, reason });
+    }
+}
+
+/// Lets a volume whose copies end keep its snapshots, unless `policy` turns those off too.
+/// Otherwise its next move would make it a directory again, and its backups would begin to pause
+/// its tasks.
+pub fn keep_snapshots(state: &State, volume: &Volume, policy: &mut VolumePolicy) {
+    let ends_copies = volume.policy.copies.is_some() && policy.copies.is_none();
+    if ends_copies
+        && volume.status.layout == Layout::Btrfs
+        && policy.snapshots != Snapshots::Off
+        && state.feature_level() >= level::V0_2
+    {
+        let size_bytes = policy.image_size_bytes().max(volume.policy.image_size_bytes());
+        policy.snapshots = Snapshots::On { size_bytes };
+    }
+}
+
+/// Asks for a backup, in place of one that is running.
+pub fn want_backup(backups: &mut Backups, id: OperationId, now: Timestamp) {
+    fail_backup(backups, "a newer request has taken its place".to_owned(), now);
+    backups.wanted = Some(id);
+}
+
+/// The other volumes of the group whose backups can be made together with this one's.
+pub fn backed_up_with<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
+    let others = volume.status.together.iter().filter_map(|id| state.volume(*id));
+    let able = others.filter(|other| {
+        other.policy.backup.is_some()
+            && other.node_id == volume.node_id
+            && other.materialized
+            && !other.is_closed()
+            && other.status.doubt.is_none()
+    });
+    able.map(|other| &**other).collect()
+}
+
+/// When the volume's last good backup was asked for, so that it has all that was written before.
+/// Only a volume whose own schedule is due notes that time for its group. Once a later backup is
+/// asked for, only the end of this one is known.
+pub fn backup_as_of(state: &State, volume: &Volume) -> Option<Timestamp> {
+    let ended_at = volume.status.backups.last_success.as_ref()?.at;
+    let members = backed_up_with(state, volume).into_iter().chain([volume]);
+    let asked_at = members.map(|member| member.status.backups.handled_until).max()?;
+    Some(asked_at.min(ended_at))
+}
+
+/// Gives the volume a policy, and takes from its status what was true only of the old one.
+pub fn set_policy(volume: &mut Volume, policy: VolumePolicy, is_by_deployer: bool, now: Timestamp) {
+    volume.status.has_deployers_commands =
+        super::commands::has_deployers(volume, &policy, is_by_deployer);
+    super::terms::remember(volume, &policy, now);
+    super::terms::note_reduction(volume, &policy, is_by_deployer, now);
+    let old = std::mem::replace(&mut volume.policy, policy);
+    let new = &volume.policy;
+    let status = &mut volume.status;
+    let [before, after] = [&old, new].map(|it| it.backup.as_ref());
+    if before.map(|it| &it.repository.location) != after.map(|it| &it.repository.location) {
+        status.backups.change_repository(!status.history.known.is_empty(), now);
+        fail_backup(&mut status.backups, "the volume's repository was changed".to_owned(), now);
+    } else if before.map(|it| &it.schedule) != after.map(|it| &it.schedule) {
+        // The past times of a new schedule were not missed.
+        status.backups.handled_until = now;
+    }
+    // A successful restore test is valid only for the command and the repository that it used.
+    let [proved, to_prove] =
+        [before, after].map(|it| it.map(|it| (&it.repository.location, &it.verify)));
+    if proved != to_prove {
+        status.restore_tests = RestoreTests::default();
+    }
+    if old.copies != new.copies || old.snapshots != new.snapshots {
+        status.problem = None;
+        // A conversion waits after the last one, but need not wait with other settings.
+        status.last_operation.take_if(|operation| operation.source == DataSource::Holder);
+    }
+    if new.copies.is_none() {
+        status.copies.clear();
+    }
+    status.is_failover_armed &=
+        new.copies.as_ref().is_some_and(|copies| copies.failover_within.is_some());
+}
+
+/// Why the primary node can't work with the volume's repository now.
+pub fn backup_obstacle(state: &State, volume: &Volume) -> Option<String> {
+    let name = &volume.name;
+    if volume.policy.backup.is_none() {
+        Some(format!("it has no repository: name one with `shoal volume backup {name} --to URL`"))
+    } else if volume.newer_copy().is_some() {
+        Some("a standby copy has newer data than its primary node: see `shoal status`".to_owned())
+    } else if volume.status.doubt.is_some() {
+        Some("the cluster was recovered, and its node may not have the newest data: see `shoal status`".to_owned())
+    } else if volume.status.awaits_data {
+        Some("it has no data".to_owned())
+    } else {
+        let Some(holder) = state.node(volume.node_id) else {
+            return Some("its node was removed from the cluster".to_owned());
+        };
+        holder.is_down().then(|| format!("its node `{}` does not answer", holder.display_name()))
+    }
+}
+
+/// Whether every backup must fail, because it begins with a command and no service is left whose
+/// task could run that.
+pub fn has_orphaned_command(state: &State, volume: &Volume) -> bool {
+    volume.policy.backup.as_ref().is_some_and(|policy| policy.before.is_some())
+        && state.volume_user(volume).is_none()
+        && !state.services().any(|service| service.spec.task.mount_of(&volume.name).is_some())
+        && volume.users(state.services().map(|service| &**service)).is_empty()
+}

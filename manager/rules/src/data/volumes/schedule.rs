@@ -1,0 +1,38 @@
+//! When the next backup is due, of a volume or of the cluster's state. Pure.
+
+use crate::CLOCK_SETBACK_MAX;
+use shoal_model::primitives::schedule::Schedule;
+use shoal_model::volume::status::Backups;
+use shoal_model::{OperationId, Timestamp};
+use std::time::Duration;
+
+/// The shortest wait after a failed backup. Between this and `RETRY_MAX`, the wait is as long as
+/// the backup is overdue, so it doubles with each failure.
+const RETRY_MIN: Duration = Duration::from_secs(60);
+pub(super) const RETRY_MAX: Duration = Duration::from_secs(3_600);
+
+/// Brings the schedule back to a clock that was corrected. It would otherwise wait for the wrong
+/// date.
+pub fn follow_clock(backups: &mut Backups, now: Timestamp) {
+    if backups.handled_until.since(now) > CLOCK_SETBACK_MAX {
+        backups.handled_until = now;
+    }
+}
+
+/// The next time of the schedule, or an earlier one at which a failed backup is tried again.
+pub fn due_at(backups: &Backups, schedule: Option<&Schedule>) -> Option<Timestamp> {
+    let next = schedule?.next_after(backups.handled_until)?;
+    let retry = backups.fault().map(|failure| {
+        failure.at.plus(failure.at.since(backups.handled_until).clamp(RETRY_MIN, RETRY_MAX))
+    });
+    Some(retry.map_or(next, |retry| retry.min(next)))
+}
+
+/// Asks for the backup `id`. It stands for all times of the schedule that were missed.
+pub fn begin(backups: &mut Backups, schedule: Option<&Schedule>, id: OperationId, now: Timestamp) {
+    backups.wanted = Some(id);
+    let next = schedule.and_then(|schedule| schedule.next_after(backups.handled_until));
+    if next.is_some_and(|next| next <= now) {
+        backups.handled_until = now;
+    }
+}

@@ -1,0 +1,61 @@
+//! Which ingress nodes are in service, and when one of them may be taken out of service.
+//!
+//! Whatever sends clients to nodes reads `State::ingress_nodes`, and follows
+//! [`Entrance::in_service_among`]. It has a clause in two functions: `members::is_followed`, so
+//! that the leader checks the proxies while it is set up, and `leaving::awaited`, so that a node
+//! waits for it.
+//!
+//! * `members` says which nodes run a proxy, and what those tell a load balancer.
+//! * `standings` turns the results of proxy checks into a status for each node, and damps flapping.
+//! * `paths` finds the nodes whose proxies have lost their way to tasks.
+//! * `leaving` says how far a node has come with leaving.
+//! * `floating` chooses the owner of each floating IP, and `floating_settings` adds, removes and
+//!   shows them.
+//! * `changes` checks and applies what users ask for.
+
+pub mod access_bypass;
+mod changes;
+pub mod dns_lookups;
+pub mod dns_records;
+pub mod floating;
+mod floating_settings;
+mod leaving;
+mod members;
+mod paths;
+pub mod ports;
+mod standings;
+#[cfg(test)]
+mod tests;
+pub mod traefik_labels;
+
+pub use changes::{change, depart};
+pub use floating_settings::{floating_views, forget_holders, own_addresses};
+pub(crate) use leaving::sole_way_in;
+pub use leaving::{is_settled, progress};
+pub use members::{
+    assumed, is_followed, is_ingress_node, is_out_of_service, runs_proxy, unchecked,
+};
+pub use paths::{is_cut_off, lacks_path};
+pub use standings::{Evidence, ProxyOutcome, settle, watched};
+
+use shoal_model::Version;
+use shoal_model::ingress::Entrance;
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_store::State;
+
+/// A copy of the stored ingress object to change, or a new one.
+pub fn current(state: &State) -> Entrance {
+    state.ingress_nodes().map(|stored| Entrance::clone(stored)).unwrap_or_default()
+}
+
+/// The action that stores a changed copy of [`current`]. `None` if nothing has changed.
+pub fn write(state: &State, ingress_nodes: Entrance) -> Option<StoreAction> {
+    let is_same = match state.ingress_nodes() {
+        Some(stored) => **stored == ingress_nodes,
+        None => ingress_nodes == Entrance::default(),
+    };
+    let is_new = ingress_nodes.meta.version == Version(0);
+    let object = Object::Entrance(Box::new(ingress_nodes));
+    let write = if is_new { StoreAction::Create(object) } else { StoreAction::Update(object) };
+    (!is_same).then_some(write)
+}

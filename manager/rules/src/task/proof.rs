@@ -1,0 +1,100 @@
+//! Whether a new task has been healthy for the minimum healthy time. Its node reports that. Only
+//! for a task that was created below feature level 11, or outside of any replacement, it is
+//! inferred from the age of its last report.
+
+use crate::task::{is_behind_broken_path, is_serving};
+use crate::{Moment, Pass};
+use shoal_model::task::proof::{Proof, ProofTimes};
+use shoal_model::{NodeState, Service, Task};
+use shoal_store::State;
+use std::time::Duration;
+
+/// The time for the decision that a node is down to reach the store.
+const DOWN_STORED_WITHIN: Duration = Duration::from_secs(1);
+
+/// The proofs of one service's tasks at one moment.
+#[derive(Clone, Copy)]
+pub struct Proofs<'a> {
+    pub state: &'a State,
+    pub service: &'a Service,
+    pub now: Moment,
+}
+
+/// Whether the task was made by an update or a planned replacement, and so has to prove itself.
+pub(crate) const fn is_watched(task: &Task) -> bool {
+    task.proof_times.is_some() || task.monitor_ns.is_some()
+}
+
+impl Proofs<'_> {
+    /// For how long the task is known to have served.
+    pub fn of(self, task: &Task) -> Proof {
+        if task.proof_times.is_some() {
+            return task.status.proof;
+        }
+        self.inferred(task).map_or(Proof::None, |(times, served)| times.proof_after(served))
+    }
+
+    /// Whether the task may take over its slot: it serves on a reachable node, and has done so for
+    /// the minimum healthy time, or has passed a health check. On a node that the mesh does not
+    /// reach, it takes over from no task that can be reached.
+    pub(crate) fn has_passed(self, task: &Task) -> bool {
+        let node = task.node_id.and_then(|id| self.state.node(id));
+        is_serving(task)
+            && node.is_some_and(|node| !node.is_down())
+            && !is_behind_broken_path(self.state, task)
+            && (task.spec.has_health_check() || self.of(task) >= Proof::MinHealthy)
+    }
+
+    /// Whether the task has had its slot, even if it does not serve now. Unlike [`Self::of`], this
+    /// is not invalidated by a later change of its node, such as a drain.
+    pub(crate) fn has_served(self, task: &Task) -> bool {
+        if task.proof_times.is_some() {
+            return task.status.proof > Proof::None;
+        }
+        let served = self.now.age(task.serving_since());
+        task.status.has_flapped()
+            || task.status.restarts > 0
+            || (is_serving(task) && self.service.proof_times().proof_after(served) > Proof::None)
+    }
+
+    /// Asks for a pass when the inferred proof of the task grows. A report causes one anyway.
+    pub(crate) fn watch(self, task: &Task, pass: &mut Pass) {
+        self.next_change(task).into_iter().for_each(|left| pass.wake_after(left));
+    }
+
+    /// The time until the inferred proof of the task grows.
+    pub(crate) fn next_change(self, task: &Task) -> Option<Duration> {
+        let (times, served) = self.inferred(task).filter(|_| task.proof_times.is_none())?;
+        Some(times.next_after(times.proof_after(served))?.saturating_sub(served))
+    }
+
+    /// The times that the task must serve for, and the time that it is taken to have served.
+    fn inferred(self, task: &Task) -> Option<(ProofTimes, Duration)> {
+        let Self { state, service, now } = self;
+        let node = state.node(task.node_id?).filter(|node| is_serving(task) && !node.is_down())?;
+        let mut times = service.proof_times();
+        if task.status.has_flapped() {
+            return Some((times, Duration::MAX));
+        }
+        // A node whose daemon is away can't report a crash.
+        if node.hold_until.is_some() {
+            return None;
+        }
+        let (served, blind) = (now.age(task.meta.updated_at), self.blind_time());
+        let is_on_trial = task.spec_version >= service.spec_version;
+        let Some(window_ns) = task.monitor_ns.filter(|_| is_on_trial) else {
+            // A node that has just returned may not have reported on its tasks yet.
+            let before = Duration::from_nanos(times.min_healthy_ns).saturating_sub(blind);
+            return Some((times, served.min(now.age(node.meta.updated_at) + before)));
+        };
+        // Only the time counts in which this leader would have heard of a crash.
+        times.window_ns = window_ns.saturating_add(blind.as_nanos().try_into().unwrap_or(u64::MAX));
+        let is_heard = node.status.state == NodeState::Ready;
+        is_heard.then(|| (times, served.min(now.in_this_term().age(node.meta.updated_at))))
+    }
+
+    /// For how long a node that has died still counts as ready.
+    pub(crate) fn blind_time(self) -> Duration {
+        self.state.heartbeats().down_limit + DOWN_STORED_WITHIN
+    }
+}

@@ -1,0 +1,253 @@
+//! Previews: stacks that expire, and take their data with them.
+//!
+//! A preview is usually the file of a real stack under another name, and that file may name the
+//! real data. So a preview mounts only volumes that it has made itself, and writes to no repository
+//! of backups. Nothing turns an existing stack into a preview.
+
+use crate::Failure;
+use shoal_model::control::request::DeployStack;
+use shoal_model::spec::{Mount, MountKind};
+use shoal_model::stack::{DeploymentState, Expiry, PREVIEW_LABEL, Stack};
+use shoal_model::store::command::{Object, StoreAction};
+use shoal_model::volume::VolumePolicy;
+use shoal_model::{Labels, Service, ServiceSpec, StackId, Timestamp, Volume};
+use shoal_store::State;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// The lifetimes that a preview may have: from a second to a year.
+const LIFETIMES_MS: RangeInclusive<u64> = 1_000..=366 * 24 * 3_600_000;
+
+/// A preview lasts at least this long after a recovery of the cluster.
+const RECOVERED_LIFETIME_MIN: Duration = Duration::from_secs(24 * 3_600);
+
+/// The id of the stack once the request is committed, if it is a preview then.
+pub fn id_after(state: &State, request: &DeployStack) -> Option<StackId> {
+    match state.stack_by_name(&request.name) {
+        Some(stack) => stack.expiry.map(|_| stack.id),
+        None => request.options.expires_after_ms.map(|_| StackId::from_bits(request.id.bits())),
+    }
+}
+
+/// The expiry of the stack once the request is committed. Each deployment of a preview begins its
+/// lifetime anew.
+///
+/// # Errors
+/// The request would give an expiry to a stack that exists, or the preview is being removed.
+pub(crate) fn expiry_after(
+    state: &State,
+    request: &DeployStack,
+    now: Timestamp,
+) -> Result<Option<Expiry>, Failure> {
+    let name = &request.name;
+    let before = state.stack_by_name(name);
+    let present = before.and_then(|stack| stack.expiry);
+    if present.is_some_and(|expiry| expiry.is_removing) {
+        return Err(being_removed(state, name));
+    }
+    let kept = present.map(|expiry| expiry.lifetime_ms);
+    let Some(lifetime_ms) = request.options.expires_after_ms.or(kept) else { return Ok(None) };
+    if !LIFETIMES_MS.contains(&lifetime_ms) {
+        return Err(Failure::invalid("`--expires`: a preview lasts from a second to a year"));
+    }
+    if present.is_none() && (before.is_some() || has_objects(state, name)) {
+        return Err(Failure::precondition(format!(
+            "stack `{name}` exists, and was not created with an expiry: give the preview another name"
+        )));
+    }
+    let at = now.plus(Duration::from_millis(lifetime_ms));
+    Ok(Some(Expiry::new(lifetime_ms, at)))
+}
+
+/// Whether any service, network or secret belongs to the stack. Docker's client makes the objects
+/// of a stack, but no record of it.
+fn has_objects(state: &State, name: &str) -> bool {
+    let services = state.services().map(|service| service.stack());
+    let networks = state.networks().map(|network| network.stack());
+    let secrets = state.secrets().map(|secret| secret.stack());
+    services.chain(networks).chain(secrets).any(|stack| stack == Some(name))
+}
+
+fn being_removed(state: &State, name: &str) -> Failure {
+    let own = state.volumes().filter(|volume| volume.stack() == Some(name));
+    let mut silent = own.map(|volume| volume.node_id).filter(|id| state.ready_node(*id).is_none());
+    let way_out = match silent.next().map(|id| state.node_name(id)) {
+        Some(node) => {
+            format!(
+                "it has data on node `{node}`, which is down: bring that back, or use another name"
+            )
+        }
+        None => "deploy again when it is gone".to_owned(),
+    };
+    Failure::precondition(format!("preview `{name}` is being removed; {way_out}"))
+}
+
+/// The write that begins the removal of a preview, and ends its deployment. `None`: there is
+/// nothing to begin.
+pub fn begin_removal(stack: &Stack, has_expired: bool) -> Option<StoreAction> {
+    let expiry = stack.expiry.filter(|expiry| !expiry.is_removing)?;
+    let mut stack = stack.clone();
+    stack.expiry = Some(Expiry { is_removing: true, has_expired, ..expiry });
+    if stack.current.state.is_running() {
+        stack.current.state = DeploymentState::Failed;
+        stack.deployment.error = Some("the preview has expired, or was removed".to_owned());
+    }
+    Some(StoreAction::Update(Object::Stack(Box::new(stack))))
+}
+
+/// The change of a preview in a state that may be weeks old. It may have got more time since, or
+/// its name may be that of another stack by now. So its time begins anew, also if it was being
+/// removed. The removal of any other stack stops too.
+pub fn after_recovery(stack: &Stack, now: Timestamp) -> Option<StoreAction> {
+    if stack.is_removing {
+        let stack = Stack { is_removing: false, ..stack.clone() };
+        return Some(StoreAction::Update(Object::Stack(Box::new(stack))));
+    }
+    let Expiry { lifetime_ms, at, .. } = stack.expiry?;
+    let lifetime = Duration::from_millis(lifetime_ms).max(RECOVERED_LIFETIME_MIN);
+    let expiry = Some(Expiry::new(lifetime_ms, at.max(now.plus(lifetime))));
+    Some(StoreAction::Update(Object::Stack(Box::new(Stack { expiry, ..stack.clone() }))))
+}
+
+/// The spec as the preview `id` runs it: without backups, and with the mark for the volumes that it
+/// makes.
+pub fn adapted(id: StackId, spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    spec.volumes.values_mut().for_each(|policy| policy.backup = None);
+    spec.volumes.retain(|_, policy| *policy != VolumePolicy::default());
+    for mount in &mut spec.task.container.mounts {
+        if let MountKind::Volume { name, labels, .. } = &mut mount.kind
+            && !name.is_empty()
+        {
+            labels.insert(PREVIEW_LABEL.to_owned(), id.to_string());
+        }
+    }
+    spec
+}
+
+/// Names what [`adapted`] takes away from the spec.
+pub(crate) fn warnings(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+    let backed_up = spec.volumes.iter().filter(|(_, policy)| policy.backup.is_some());
+    backed_up
+        .map(|(name, _)| format!("volume `{name}` is not backed up: a preview makes no backups"))
+}
+
+/// Whether the preview has made this volume. That says nothing about the data that is in it now.
+pub(crate) fn has_made(stack: &Stack, volume: &Volume) -> bool {
+    stack.expiry.is_some()
+        && volume.stack() == Some(&stack.name)
+        && is_marked(stack.id, &volume.labels)
+}
+
+/// The preview that has made this volume.
+pub fn maker<'a>(state: &'a State, volume: &Volume) -> Option<&'a Stack> {
+    state.stack_by_name(volume.stack()?).filter(|stack| has_made(stack, volume))
+}
+
+/// Notes that the volume has got data from elsewhere, or may have. If it is a preview's, it then
+/// outlives that.
+pub fn note_foreign_data(state: &State, volume: &mut Volume) {
+    volume.status.has_foreign_data |= maker(state, volume).is_some();
+}
+
+fn is_marked(id: StackId, labels: &Labels) -> bool {
+    labels.get(PREVIEW_LABEL).is_some_and(|mark| *mark == id.to_string())
+}
+
+/// The services outside of the stack that stay.
+pub(crate) fn outsiders<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Service> {
+    let all = state.services().map(|service| &**service);
+    all.filter(move |service| !service.pending_delete && service.stack() != Some(stack))
+}
+
+/// Whether a mount of the volume `pattern`, which may have placeholders, can lead to the volume
+/// `name`.
+pub(crate) fn may_name(pattern: &str, name: &str) -> bool {
+    pattern.split_once("{{").map_or(pattern == name, |(start, _)| name.starts_with(start))
+}
+
+/// Checks the spec of a service, if its stack is a preview.
+pub(crate) fn check_member(
+    state: &State,
+    stack: Option<&str>,
+    spec: &ServiceSpec,
+) -> Result<(), Failure> {
+    let stack = stack.and_then(|name| state.stack_by_name(name));
+    let preview = stack.filter(|stack| stack.expiry.is_some());
+    preview.map_or(Ok(()), |stack| check_spec(state, &stack.name, stack.id, spec))
+}
+
+/// Refuses a spec with which the preview `stack` would make backups, or reach data that it has not
+/// made.
+pub fn check_spec(
+    state: &State,
+    stack: &str,
+    id: StackId,
+    spec: &ServiceSpec,
+) -> Result<(), Failure> {
+    if let Some((name, _)) = spec.volumes.iter().find(|(_, policy)| policy.backup.is_some()) {
+        return Err(no_backups(name, stack));
+    }
+    let mut mounts = spec.task.container.mounts.iter();
+    let refusal = mounts.find_map(|mount| mount_refusal(state, stack, id, mount));
+    refusal.map_or(Ok(()), |refusal| Err(Failure::precondition(refusal)))
+}
+
+/// Refuses backups for a volume of a preview.
+pub fn check_policy(state: &State, volume: &Volume, policy: &VolumePolicy) -> Result<(), Failure> {
+    match maker(state, volume).filter(|_| policy.backup.is_some()) {
+        Some(stack) => Err(no_backups(&volume.name, &stack.name)),
+        None => Ok(()),
+    }
+}
+
+fn no_backups(volume: &str, stack: &str) -> Failure {
+    Failure::precondition(format!(
+        "volume `{volume}` belongs to the preview `{stack}`, which makes no backups: keep data that matters in a stack \
+         without `--expires`"
+    ))
+}
+
+fn mount_refusal(state: &State, stack: &str, id: StackId, mount: &Mount) -> Option<String> {
+    let foreign_mounts =
+        || outsiders(state, stack).flat_map(|service| &service.spec.task.container.mounts);
+    match &mount.kind {
+        MountKind::Tmpfs { .. } => None,
+        MountKind::Bind { source, .. } => {
+            let is_written = |other: &Mount| {
+                matches!(&other.kind, MountKind::Bind { source: theirs, .. } if theirs == source)
+                    && !other.read_only
+            };
+            (!mount.read_only && foreign_mounts().any(is_written)).then(|| {
+                format!(
+                    "a preview may not write to `{source}`, as a service of another stack does: mount it read-only, or use \
+                     a volume"
+                )
+            })
+        }
+        MountKind::Volume { name, options, labels, .. } => {
+            let is_mounted_outside = |other: &Mount| matches!(&other.kind, MountKind::Volume { name: theirs, .. } if may_name(name, theirs));
+            let is_own = |volume: &&std::sync::Arc<Volume>| is_marked(id, &volume.labels);
+            let existing: Vec<_> =
+                state.volumes().filter(|volume| may_name(name, &volume.name)).collect();
+            let why = if mount.plugin().is_some() || options.contains_key("device") {
+                "its data is not on the node, and may be another stack's: leave its driver and the options out"
+            } else if name.is_empty() {
+                return None;
+            } else if !name.starts_with(&format!("{stack}_")) {
+                "its name does not begin with that of the stack: leave its `name` and `external` out"
+            } else if !existing.iter().all(is_own)
+                || (existing.is_empty() && foreign_mounts().any(is_mounted_outside))
+            {
+                "it was there before the preview: give the preview another name"
+            } else if !is_marked(id, labels) {
+                "it is not in the stack's file: add it there, and run `shoal stack deploy`"
+            } else {
+                return None;
+            };
+            Some(format!(
+                "a preview mounts only volumes that it makes itself, and not `{name}`, because {why}"
+            ))
+        }
+    }
+}

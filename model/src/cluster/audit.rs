@@ -1,0 +1,81 @@
+//! The settings of the audit log. The records themselves are in files on each manager, and never in
+//! the store. See `docs/reference/audit.md`.
+
+use crate::primitives::id::ReceiverId;
+use crate::primitives::redacted::Redacted;
+use crate::{NodeId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// What the cluster stores about its audit log.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditSettings {
+    /// An admin's choice. Without one, managers record while the cluster has a user, an open port
+    /// or a receiver.
+    pub recording: Option<bool>,
+    pub receivers: Vec<AuditReceiver>,
+    /// The nodes that have records, each with its trouble. A demoted manager stays here for as long
+    /// as it is a node.
+    pub keepers: BTreeMap<NodeId, Option<AuditTrouble>>,
+}
+
+/// A server to which every manager sends its records.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditReceiver {
+    pub id: ReceiverId,
+    pub name: String,
+    pub destination: Destination,
+}
+
+/// Where records go, and in which protocol.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Destination {
+    /// Requests that are signed with `key`, as those of alerts are.
+    Http { url: Redacted<String>, key: Redacted<Vec<u8>> },
+    /// An address in the form of the log driver's option `syslog-address`.
+    Syslog { address: String },
+}
+
+/// What keeps a manager from recording or sending. It has no text of any error, so that everybody
+/// may see it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditTrouble {
+    pub since: Timestamp,
+    /// The manager's disk accepts no audit records.
+    pub is_disk_failing: bool,
+    /// The receivers that accept no audit records from this manager.
+    pub receivers: Vec<ReceiverId>,
+}
+
+/// An admin's change of the [`AuditSettings`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AuditChange {
+    Record(bool),
+    /// The caller chooses the receiver's id, so that a repeated request adds only one.
+    AddReceiver(AuditReceiver),
+    /// Removes the receiver with this name.
+    RemoveReceiver(String),
+}
+
+/// The kind of object that a request is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Noun {
+    Service,
+    Task,
+    Node,
+    Network,
+    Volume,
+    Secret,
+    Config,
+    Stack,
+    Container,
+    Exec,
+    Other,
+}
+
+/// An object as a record names it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Named {
+    pub name: String,
+    pub stack: Option<String>,
+}

@@ -1,0 +1,460 @@
+//! The certificates of routes, and the CAs that they come from. See
+//! `docs/reference/certificates.md`.
+
+use crate::cluster::RootCa;
+use crate::cluster::level;
+use crate::codec::Added;
+use crate::primitives::quote::{Quote, with_quote};
+use crate::primitives::redacted::Redacted;
+use crate::{CertificateId, Meta, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::time::Duration;
+
+/// A secret with this label holds a certificate chain and its key, which routes use for the names
+/// that it covers.
+pub const SECRET_LABEL: &str = "shoal.certificate";
+
+/// The top-level domains that no public CA certifies, and the only ones that the local CA can.
+pub const PRIVATE_DOMAINS: [&str; 3] = ["localhost", "internal", "test"];
+
+/// The directory of Let's Encrypt.
+pub const DEFAULT_DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
+
+/// Whether the local CA certifies this host.
+pub fn is_private(host: &str) -> bool {
+    host.rsplit('.').next().is_some_and(|top| PRIVATE_DOMAINS.contains(&top))
+}
+
+/// Whether a name in a certificate is good for `host`. A wildcard stands for exactly one label.
+pub fn covers(name: &str, host: &str) -> bool {
+    let parent = host.split_once('.').map(|(_, parent)| parent);
+    name == host || name.strip_prefix("*.").is_some_and(|domain| Some(domain) == parent)
+}
+
+/// The certificate of one host of the routes, and the state of getting the next one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Certificate {
+    pub id: CertificateId,
+    pub meta: Meta,
+    /// The host as routes name it: `shop.example.com` or `*.example.com`.
+    pub name: String,
+    /// Where the next certificate comes from.
+    pub source: CertificateSource,
+    /// What is served. It stays until there is a successor, whatever else goes wrong.
+    pub issued: Option<Issued>,
+    /// The order that is under way. A new leader continues it.
+    pub order: Option<Order>,
+    /// The orders since a certificate last lived out a good part of its life. Each is counted
+    /// before it is sent.
+    pub orders: u32,
+    pub ordered_at: Timestamp,
+    pub trouble: Option<Trouble>,
+    /// Since when no route needs it. It is kept for a route that returns, but neither renewed nor
+    /// sent to nodes.
+    pub unused_since: Option<Timestamp>,
+    /// DER of this host's certificates whose keys somebody else may have, oldest first and at most
+    /// [`EXPOSED_MAX`]. Each stays here until it has a successor and, if an ACME CA has issued it,
+    /// is revoked.
+    #[serde(default, with = "Added::<9, 122>")]
+    pub exposed: Vec<Vec<u8>>,
+    /// The ordered certificates that were served before `issued`, oldest first and fewer than
+    /// [`EXPOSED_MAX`]. Their keys are good until they expire, so a rotation revokes them too.
+    #[serde(default, with = "Added::<9, 160>")]
+    pub superseded: Vec<Superseded>,
+    /// The CA has refused for good to revoke one of the certificates of the last rotation.
+    #[serde(default, with = "Added::<9, 161>")]
+    pub has_unrevoked: bool,
+    /// What ingress nodes show until there is an `issued`.
+    #[serde(default, with = "Added::<9, 380>")]
+    pub temporary: Option<Temporary>,
+}
+
+/// A certificate that is signed by its own key. It proves nothing, but a CDN that insists on HTTPS
+/// needs a handshake to pass the CA's challenge on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Temporary {
+    pub der: Vec<u8>,
+    /// PKCS#8 DER of its key.
+    pub key_der: Redacted<Vec<u8>>,
+}
+
+/// A certificate that has a successor.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Superseded {
+    pub der: Vec<u8>,
+    pub not_after: Timestamp,
+}
+
+/// Maximum length of [`Certificate::exposed`].
+pub const EXPOSED_MAX: usize = 4;
+
+/// A kind of private key that every manager has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeyKind {
+    /// The key of the account at the ACME CA.
+    Account,
+    /// The keys of the sites' certificates.
+    Sites,
+    /// The root of the local CA.
+    LocalRoot,
+}
+
+/// How a host stands with its certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CertificateState {
+    /// The first certificate is being ordered.
+    Pending,
+    Valid,
+    /// It is served while its successor is ordered.
+    Renewing,
+    /// The last attempt failed. An earlier certificate may still be served.
+    Failing,
+    Expired,
+    /// No route needs it.
+    Unused,
+}
+
+/// Where a certificate comes from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CertificateSource {
+    /// The CA with this directory.
+    Acme(String),
+    Local,
+    /// The secret with this name.
+    Secret(String),
+    /// A copy of what is ordered for the wildcard with this name. It is not used below
+    /// [`level::V0_2`].
+    Wildcard(String),
+}
+
+/// A certificate with its key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Issued {
+    /// DER of each certificate, the host's first.
+    pub chain_der: Vec<Vec<u8>>,
+    /// DER of the key. A secret's may be PKCS#1 or SEC1; all others are PKCS#8.
+    pub key_der: Redacted<Vec<u8>>,
+    pub source: CertificateSource,
+    /// The common name of the issuer.
+    pub issuer: String,
+    /// The serial number, in hexadecimal.
+    pub serial: String,
+    pub not_before: Timestamp,
+    pub not_after: Timestamp,
+    /// When this certificate's successor is due. A certificate from a secret can be renewed only by
+    /// its owner.
+    pub renew_at: Timestamp,
+}
+
+/// An order at an ACME CA.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Order {
+    pub url: String,
+    /// PKCS#8 DER of the key that will be certified.
+    pub key_der: Redacted<Vec<u8>>,
+    pub challenge: Option<Challenge>,
+}
+
+/// The proof that the cluster controls a name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Challenge {
+    /// Ingress nodes answer `GET /.well-known/acme-challenge/TOKEN` with `answer`.
+    Http { token: String, answer: String },
+    /// The name's `_acme-challenge` has a TXT record with this value.
+    Dns { value: String },
+}
+
+/// Why a host has no certificate, or no new one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trouble {
+    /// The cause and the suggested fix, for people. It quotes CAs and hooks, so viewers don't get
+    /// it.
+    pub message: String,
+    /// When the current series of failures began. `last_at` is the time of the last one that was
+    /// recorded.
+    pub since: Timestamp,
+    pub last_at: Timestamp,
+    /// No leader contacts the CA before this time. `None` while the leader keeps running its own
+    /// checks.
+    pub retry_at: Option<Timestamp>,
+}
+
+/// The single object with the certificate settings and the cluster's status with the CAs.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Issuers {
+    pub meta: Meta,
+    pub settings: AcmeSettings,
+    /// When the settings last changed. Earlier failures say nothing about the new ones.
+    pub changed_at: Timestamp,
+    pub account: Option<Account>,
+    /// The local CA, which is made when the first private name needs it.
+    pub local_root: Option<RootCa>,
+}
+
+/// How certificates are ordered.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct AcmeSettings {
+    /// `None` stands for [`DEFAULT_DIRECTORY`].
+    pub directory: Option<String>,
+    /// PEM of the roots that the directory's server may have, besides the machine's.
+    pub directory_roots: Option<String>,
+    pub email: Option<String>,
+    pub profile: Option<String>,
+    /// The external account binding. Its key is in Base64.
+    pub binding: Option<NamedKey>,
+    pub dns: Option<DnsSettings>,
+    /// The leader does not fetch an HTTP challenge itself before it tells the CA.
+    pub skips_check: bool,
+}
+
+/// A key that its issuer knows by `id`, and that is in the secret with the name `secret`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedKey {
+    pub id: String,
+    pub secret: String,
+}
+
+/// How DNS-01 challenges are answered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DnsSettings {
+    pub provider: DnsProvider,
+    /// The time that a record needs to reach all of the zone's servers.
+    pub wait: Duration,
+    /// All names are proved this way, and not only wildcards.
+    pub is_for_all: bool,
+}
+
+/// Who writes records in the user's zones: those of DNS-01 and, unless it is a hook, those of the
+/// routes' names.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DnsProvider {
+    /// RFC 2136, at `HOST:PORT`, with a TSIG key in Base64.
+    Update {
+        server: String,
+        key: NamedKey,
+        algorithm: TsigAlgorithm,
+    },
+    /// `POST URL/present` and `POST URL/cleanup`. The secret holds the value of `Authorization`.
+    Hook {
+        url: String,
+        secret: Option<String>,
+    },
+    Cloudflare(ApiAccess),
+    /// The zones of Hetzner's Cloud API.
+    Hetzner(ApiAccess),
+}
+
+/// How the managers reach a provider's API.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApiAccess {
+    /// The name of the secret that holds the token.
+    pub secret: String,
+    /// The base of the API's paths. `None` stands for the provider's own.
+    pub url: Option<String>,
+}
+
+/// The hash of a TSIG key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TsigAlgorithm {
+    Sha256,
+    Sha384,
+    Sha512,
+}
+
+/// The cluster's account with an ACME CA.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    pub directory: String,
+    pub url: String,
+    /// PKCS#8 DER of its key.
+    pub key_der: Redacted<Vec<u8>>,
+    /// The address that the CA has.
+    pub email: Option<String>,
+}
+
+impl Certificate {
+    /// What ingress nodes serve for the name.
+    pub fn served(&self) -> Option<&Issued> {
+        self.issued.as_ref().filter(|_| self.unused_since.is_none())
+    }
+
+    /// What ingress nodes show while there is nothing to serve.
+    pub fn served_temporary(&self) -> Option<&Temporary> {
+        self.temporary.as_ref().filter(|_| self.issued.is_none() && self.unused_since.is_none())
+    }
+
+    /// The token and the answer of the HTTP challenge that ingress nodes must know.
+    pub fn http_challenge(&self) -> Option<(&str, &str)> {
+        match self.order.as_ref()?.challenge.as_ref()? {
+            Challenge::Http { token, answer } => Some((token, answer)),
+            Challenge::Dns { .. } => None,
+        }
+    }
+
+    /// A copy for users.
+    pub fn without_keys(&self) -> Self {
+        let mut copy = self.clone();
+        copy.issued.iter_mut().for_each(|issued| issued.key_der.0.clear());
+        copy.order.iter_mut().for_each(|order| order.key_der.0.clear());
+        copy.temporary.iter_mut().for_each(|temporary| temporary.key_der.0.clear());
+        copy
+    }
+
+    /// Its state, as lists show it.
+    pub fn state(&self, now: Timestamp) -> CertificateState {
+        match &self.issued {
+            _ if self.unused_since.is_some() => CertificateState::Unused,
+            Some(issued) if issued.not_after < now => CertificateState::Expired,
+            _ if self.trouble.is_some() => CertificateState::Failing,
+            None => CertificateState::Pending,
+            Some(_) if self.order.is_some() => CertificateState::Renewing,
+            Some(_) => CertificateState::Valid,
+        }
+    }
+
+    /// Serves `next` from now on, and remembers an ordered certificate that it replaces.
+    pub fn supersede(&mut self, next: Issued, now: Timestamp) {
+        let old = self.issued.take().filter(|old| matches!(old.source, CertificateSource::Acme(_)));
+        if let Some(Issued { chain_der, not_after, .. }) = old {
+            let leaf = chain_der.into_iter().next().filter(|leaf| !self.exposed.contains(leaf));
+            self.superseded.extend(leaf.map(|der| Superseded { der, not_after }));
+        }
+        self.superseded.retain(|earlier| now < earlier.not_after);
+        self.superseded.drain(..self.superseded.len().saturating_sub(EXPOSED_MAX - 1));
+        self.issued = Some(next);
+        self.temporary = None;
+    }
+
+    /// An exposed certificate that is no longer served, and so can be revoked.
+    pub fn revocable(&self) -> Option<&Vec<u8>> {
+        let served = self.issued.as_ref().and_then(|issued| issued.chain_der.first());
+        self.exposed.iter().find(|leaf| Some(*leaf) != served)
+    }
+
+    /// What is wrong or still awaited, as a sentence. `None` if all is well.
+    pub fn problem(&self, now: Timestamp) -> Option<String> {
+        self.problem_and_quote(now).map(|(words, quote)| with_quote(&words, quote.reveal()))
+    }
+
+    /// The two parts of [`Self::problem`]: Shoal's own words, and those that come from a CA or a
+    /// hook.
+    pub fn problem_and_quote(&self, now: Timestamp) -> Option<(String, Quote)> {
+        let name = &self.name;
+        let state = match &self.issued {
+            _ if self.unused_since.is_some() => return None,
+            None => format!("`{name}` has no certificate yet"),
+            Some(it) if it.not_after < now => format!("the certificate of `{name}` has expired"),
+            Some(_) if self.trouble.is_some() => {
+                format!("the certificate of `{name}` is not renewed")
+            }
+            Some(it) if matches!(it.source, CertificateSource::Secret(_)) && it.renew_at < now => {
+                format!("the certificate of `{name}` expires on {}", it.not_after.format("%F"))
+            }
+            Some(_) => return None,
+        };
+        Some(match (&self.trouble, &self.source) {
+            (Some(Trouble { message, retry_at: Some(at), .. }), _) => {
+                let at = at.format("%F %T UTC");
+                (state, Quote::new(format!("{message}; the next attempt is at {at}")))
+            }
+            (Some(trouble), _) => (state, Quote::new(&trouble.message)),
+            (None, CertificateSource::Secret(secret)) => {
+                (format!("{state}: update the secret `{secret}`"), Quote::default())
+            }
+            (None, CertificateSource::Wildcard(wildcard)) => {
+                (format!("{state}: it waits for that of `{wildcard}`"), Quote::default())
+            }
+            (None, _) => (format!("{state}: it is being ordered"), Quote::default()),
+        })
+    }
+}
+
+impl Issuers {
+    /// A copy for users.
+    pub fn without_keys(&self) -> Self {
+        let mut copy = self.clone();
+        copy.account.iter_mut().for_each(|account| account.key_der.0.clear());
+        copy.local_root.iter_mut().for_each(|root| root.key_der.0.clear());
+        copy
+    }
+}
+
+impl AcmeSettings {
+    /// The URL of the CA's directory.
+    pub fn directory(&self) -> &str {
+        self.directory.as_deref().unwrap_or(DEFAULT_DIRECTORY)
+    }
+
+    /// The names of the secrets that these settings need.
+    pub fn secrets(&self) -> impl Iterator<Item = &str> {
+        let dns = self.dns.as_ref().and_then(|dns| match &dns.provider {
+            DnsProvider::Update { key, .. } => Some(key.secret.as_str()),
+            DnsProvider::Hook { secret, .. } => secret.as_deref(),
+            DnsProvider::Cloudflare(access) | DnsProvider::Hetzner(access) => {
+                Some(access.secret.as_str())
+            }
+        });
+        self.binding.iter().map(|key| key.secret.as_str()).chain(dns)
+    }
+
+    /// The feature level that a manager needs to read these settings.
+    pub fn feature_level(&self) -> u32 {
+        match self.dns.as_ref().map(|dns| &dns.provider) {
+            None | Some(DnsProvider::Update { .. } | DnsProvider::Hook { .. }) => level::BASELINE,
+            Some(DnsProvider::Cloudflare(_) | DnsProvider::Hetzner(_)) => level::V0_2,
+        }
+    }
+}
+
+impl DnsProvider {
+    /// Whether it can list and change any record, and not only answer DNS-01.
+    pub fn keeps_records(&self) -> bool {
+        !matches!(self, Self::Hook { .. })
+    }
+}
+
+impl CertificateSource {
+    /// Whether its certificates come from an ACME CA, directly or as copies.
+    pub fn is_ordered(&self) -> bool {
+        matches!(self, Self::Acme(_) | Self::Wildcard(_))
+    }
+}
+
+impl TsigAlgorithm {
+    /// All of them.
+    pub const ALL: [Self; 3] = [Self::Sha256, Self::Sha384, Self::Sha512];
+
+    /// Its name in DNS messages and in servers' configurations.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Sha256 => "hmac-sha256",
+            Self::Sha384 => "hmac-sha384",
+            Self::Sha512 => "hmac-sha512",
+        }
+    }
+}
+
+impl fmt::Display for CertificateState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Pending => "pending",
+            Self::Valid => "valid",
+            Self::Renewing => "renewing",
+            Self::Failing => "failing",
+            Self::Expired => "expired",
+            Self::Unused => "unused",
+        })
+    }
+}
+
+impl fmt::Display for CertificateSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Acme(_) => f.write_str("acme"),
+            Self::Local => f.write_str("local"),
+            Self::Secret(name) => write!(f, "secret {name}"),
+            Self::Wildcard(name) => write!(f, "wildcard {name}"),
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! Floating IPs: what the store knows of each, and the leader's orders to nodes. See
+//! `docs/reference/ingress.md`.
+
+use crate::ingress::certificate::ApiAccess;
+use crate::primitives::error::printable;
+use crate::primitives::quote::Quote;
+use crate::rpc::query::NodeQuery;
+use crate::rpc::{Method, RpcError};
+use crate::{NodeId, Timestamp, Version};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// The maximum number of floating IPs in a cluster.
+pub const FLOATING_ADDRESSES_MAX: usize = 8;
+
+/// The time between two orders to a node, while nothing changes.
+pub const ORDER_PERIOD: Duration = Duration::from_secs(1);
+
+/// How long a node that hands an address over waits for its connections to end. A client that
+/// connects meanwhile tries again after one second and after three.
+pub const HAND_OVER_WAIT_MAX: Duration = Duration::from_secs(2);
+
+const ORDER_DEADLINE: Duration = Duration::from_secs(4);
+const FAILURE_CHARS_MAX: usize = 300;
+
+/// An address that is on one ingress node at a time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingAddress {
+    pub mover: Mover,
+    /// The user has removed it. The record stays until no node has the address any more.
+    pub is_removed: bool,
+    /// The node that the leader has chosen.
+    pub holder: Option<NodeId>,
+    /// When the leader chose `holder`.
+    pub since: Timestamp,
+    /// The owner (`holder`) has the address, and its provider, if any, sends the packets there.
+    pub is_settled: bool,
+    /// Earlier owners that may still have the address.
+    pub former: BTreeSet<NodeId>,
+    /// The ingress nodes that could hold it, when they were last asked.
+    pub able: BTreeSet<NodeId>,
+    pub problem: Option<FloatingProblem>,
+}
+
+impl FloatingAddress {
+    /// An address that no node has yet.
+    pub fn new(mover: Mover) -> Self {
+        Self {
+            mover,
+            is_removed: false,
+            holder: None,
+            since: Timestamp::default(),
+            is_settled: false,
+            former: BTreeSet::new(),
+            able: BTreeSet::new(),
+            problem: None,
+        }
+    }
+}
+
+/// What makes the packets of a floating IP arrive at its owner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mover {
+    /// The owner announces the address on a link. Without an `interface`, the link is the one whose
+    /// network contains the address.
+    Link { interface: Option<String> },
+    /// The leader assigns it with Hetzner's Cloud API.
+    Hetzner(ApiAccess),
+    /// The leader posts to the URL, whose path may be a secret. The secret holds the value of
+    /// `Authorization`.
+    Hook { url: String, secret: Option<String> },
+}
+
+impl Mover {
+    /// Where a node puts the address.
+    pub fn place(&self) -> AddressBinding {
+        match self {
+            Self::Link { interface } => AddressBinding::Link { interface: interface.clone() },
+            Self::Hetzner(_) | Self::Hook { .. } => AddressBinding::Loopback,
+        }
+    }
+
+    /// Whether a call of the leader moves the address.
+    pub const fn is_provider(&self) -> bool {
+        !matches!(self, Self::Link { .. })
+    }
+
+    /// The name of the secret that it needs.
+    pub fn secret(&self) -> Option<&str> {
+        match self {
+            Self::Link { .. } => None,
+            Self::Hetzner(access) => Some(&access.secret),
+            Self::Hook { secret, .. } => secret.as_deref(),
+        }
+    }
+}
+
+/// What is wrong with a floating IP.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FloatingProblem {
+    /// No ingress node that serves can take it.
+    NoNode,
+    Obstacle {
+        node_id: NodeId,
+        obstacle: Obstacle,
+    },
+    /// The last call of the provider has failed.
+    Provider(Quote),
+}
+
+/// Why a node can't hold an address as it should.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// Another machine on the link answers for the floating IP.
+    Rival(Mac),
+    /// The floating IP is already configured as one of the machine's own addresses.
+    Configured,
+    NoLink,
+    LinkDown,
+    /// The kernel has refused, with these words.
+    Failed(Quote),
+}
+
+impl Obstacle {
+    /// Whether another machine answers for the address. That does not keep an owner from holding
+    /// it.
+    pub const fn is_rival(&self) -> bool {
+        matches!(self, Self::Rival(_))
+    }
+}
+
+/// An Ethernet address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mac(pub [u8; 6]);
+
+impl fmt::Display for Mac {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0.map(|byte| format!("{byte:02x}")).join(":"))
+    }
+}
+
+/// All that a node is to do about floating IPs. It gives up any address that is not listed.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct FloatingOrders {
+    /// The version of the store that the orders were derived from.
+    pub version: Version,
+    pub addresses: BTreeMap<IpAddr, AddressOrder>,
+}
+
+/// What a node is to do about one address.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddressOrder {
+    pub place: AddressBinding,
+    pub role: Role,
+}
+
+/// Where a node puts an address.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AddressBinding {
+    /// On a link that it shares with the other ingress nodes, where it announces the address.
+    Link { interface: Option<String> },
+    /// On `lo`, for packets that a provider routes to the machine.
+    Loopback,
+}
+
+/// A node's part in a floating IP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Role {
+    /// Like [`Self::StandBy`], and it asks the link whether another machine has the address.
+    Probe,
+    /// The node does not have the address, and reports whether it could hold it.
+    StandBy,
+    Hold {
+        /// An earlier owner may still have the address.
+        is_contested: bool,
+    },
+    /// The node holds new connections back, and answers the order once the open ones have ended.
+    HandOver,
+    /// The node keeps the address until the provider has moved it.
+    Keep,
+}
+
+impl Role {
+    /// Whether a node with this role has the address.
+    pub const fn has_address(self) -> bool {
+        match self {
+            Self::Probe | Self::StandBy => false,
+            Self::Hold { .. } | Self::HandOver | Self::Keep => true,
+        }
+    }
+}
+
+/// A node's answer to its orders: for each address, what is in the way, if anything is.
+pub type FloatingReport = BTreeMap<IpAddr, Option<Obstacle>>;
+
+/// Gives a node its orders. It is sent only from feature level 9 on.
+#[derive(Debug)]
+pub struct HoldAddresses(pub FloatingOrders);
+
+impl NodeQuery for HoldAddresses {
+    const METHOD: Method = Method::HoldAddresses;
+    type Request = FloatingOrders;
+    type Frame = FloatingReport;
+    type Answer = FloatingReport;
+
+    fn deadline(&self) -> Duration {
+        ORDER_DEADLINE
+    }
+
+    /// A node that was cut off must give its address up as soon as it can be reached, so nodes that
+    /// count as down get their orders too.
+    fn asks_down_node(&self) -> bool {
+        true
+    }
+
+    fn request(&self) -> FloatingOrders {
+        self.0.clone()
+    }
+
+    fn check(&self, mut frame: FloatingReport) -> Result<FloatingReport, RpcError> {
+        frame.retain(|address, _| self.0.addresses.contains_key(address));
+        for obstacle in frame.values_mut() {
+            if let Some(Obstacle::Failed(words)) = obstacle {
+                *words = Quote::new(printable(words.reveal(), FAILURE_CHARS_MAX));
+            }
+        }
+        Ok(frame)
+    }
+}
+
+/// The kind of a [`Mover`], without its settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MoverKind {
+    Link,
+    Hetzner,
+    Hook,
+}
+
+/// A floating IP, as users see it. Nodes are given by name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FloatingView {
+    pub address: IpAddr,
+    pub mover: MoverKind,
+    pub interface: Option<String>,
+    pub is_removed: bool,
+    pub holder: Option<String>,
+    pub since: Timestamp,
+    pub is_settled: bool,
+    pub former: Vec<String>,
+    /// The other nodes that could hold it, and are in service.
+    pub standby: Vec<String>,
+    /// What is wrong, in Shoal's own words.
+    pub problem: Option<String>,
+    /// What a provider or a node has said about `problem`.
+    pub quote: Quote,
+}

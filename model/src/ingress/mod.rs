@@ -1,0 +1,270 @@
+//! The ingress of a cluster: the ingress nodes that clients should go to. See
+//! `docs/reference/ingress.md`.
+//!
+//! The leader checks the proxies and stores a [`IngressNodeState`] for each ingress node. DNS
+//! records, floating IPs and the path for load balancers all follow [`Entrance::in_service_among`].
+
+pub mod certificate;
+pub mod dns_name;
+pub mod dns_record;
+pub mod floating_ip;
+
+use crate::ingress::dns_name::{RecordChange, RecordSettings};
+use crate::ingress::floating_ip::{FloatingAddress, FloatingView, Mover};
+use crate::{Meta, NodeId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// The path at which a proxy tells a load balancer whether its node is in service.
+pub const READY_PATH: &str = "/.well-known/shoal/ready";
+
+/// The longest of the times in [`IngressNodesSettings`].
+pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
+
+/// The longest time for which one request keeps a node out of service.
+pub const HOLD_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// How long a node stays out of service after it may go, unless the request says otherwise or its
+/// daemon restarts.
+pub const HOLD_DEFAULT: Duration = Duration::from_secs(300);
+
+/// The single object with the ingress settings and the status of each ingress node. A cluster that
+/// has never used any of this has none.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Entrance {
+    pub meta: Meta,
+    pub settings: IngressNodesSettings,
+    /// The public addresses that the operator has confirmed: for each node at most one of each
+    /// family. No two nodes have the same.
+    pub addresses: BTreeMap<NodeId, BTreeSet<IpAddr>>,
+    /// The nodes that run a proxy. It is empty while there is no route, and while nothing, such as
+    /// DNS records or a floating IP, depends on which nodes are in service.
+    pub members: BTreeMap<NodeId, Member>,
+    /// The nodes that were asked to leave.
+    pub departures: BTreeMap<NodeId, Departure>,
+    pub floating: BTreeMap<IpAddr, FloatingAddress>,
+    /// The addresses that the user's own DNS records may name. An entry outlives its node.
+    #[serde(default, with = "crate::codec::Added::<10, 820>")]
+    pub known: BTreeMap<IpAddr, KnownAddress>,
+}
+
+/// The node that has an address, or had it last.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KnownAddress {
+    pub node_id: NodeId,
+    pub node_name: String,
+    /// An ingress node has had the address.
+    pub had_proxy: bool,
+    /// When the address was first seen.
+    pub since: Timestamp,
+}
+
+/// The user's ingress settings.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "EntranceSettings")]
+pub struct IngressNodesSettings {
+    /// The longest time that a reboot, an upgrade or a removal waits for clients to move to other
+    /// nodes.
+    pub leave_timeout: Duration,
+    /// The time that a load balancer needs to notice a change of the answer at [`READY_PATH`].
+    pub balancer_delay: Duration,
+    pub records: RecordSettings,
+}
+
+impl Default for IngressNodesSettings {
+    fn default() -> Self {
+        Self {
+            leave_timeout: Duration::from_secs(120),
+            balancer_delay: Duration::from_secs(60),
+            records: RecordSettings::default(),
+        }
+    }
+}
+
+/// What the leader has found out about a node that runs a proxy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    pub standing: IngressNodeState,
+    /// When the status last changed, or the node last entered or left [`Entrance::in_service`].
+    pub since: Timestamp,
+    /// Why it has [`IngressNodeState::Failed`].
+    pub fault: Option<Fault>,
+    /// When [`IngressNodeState::Recovering`] ends.
+    pub steady_at: Timestamp,
+    /// How often it has failed in short succession. Each failure doubles the time of its recovery.
+    pub failures: u32,
+    /// When the last of the failures that `failures` counts began.
+    pub failed_at: Timestamp,
+    /// Other machines keep asking its proxy for [`READY_PATH`].
+    pub is_balanced: bool,
+}
+
+/// How fit a node is for clients, the fittest first. Only the nodes with the best status are in
+/// service, so a node that should be spared still serves while there is no better one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename = "NodeStanding")]
+pub enum IngressNodeState {
+    Serving,
+    /// Its proxy serves, and its availability is `drain`.
+    Drained,
+    /// Its proxy serves again, but has not done so for long enough.
+    Recovering,
+    /// Its proxy serves, but a firewall seems to block clients.
+    Blocked,
+    /// Its proxy serves, but is about to stop.
+    Leaving,
+    /// It is never in service.
+    Failed,
+}
+
+/// Why a node can't take clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fault {
+    NodeDown,
+    /// Neither its daemon nor its proxy's ports answer the leader.
+    Unreachable,
+    /// Its daemon answers, and says that the proxy does not serve.
+    ProxyDown,
+}
+
+/// A request that a node stay out of service. It ends when the node's daemon has started anew, or
+/// at `until`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departure {
+    pub since: Timestamp,
+    pub until: Timestamp,
+}
+
+impl Entrance {
+    /// The nodes that clients should go to. See [`Self::in_service_among`].
+    pub fn in_service(&self) -> BTreeSet<NodeId> {
+        self.in_service_among(|_| true)
+    }
+
+    /// The nodes that clients should go to, if only the `eligible` ones can be used, such as those
+    /// with a confirmed IPv6 address.
+    ///
+    /// An empty set means that none of them serves, or that the leader does not know yet. It must
+    /// never be published: whatever follows the set then stays as it is.
+    pub fn in_service_among(&self, eligible: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
+        let usable = || {
+            let members = self.members.iter();
+            members.filter(|(id, member)| {
+                member.standing != IngressNodeState::Failed && eligible(**id)
+            })
+        };
+        // Of the nodes that leave, the last one stays. The others may have been switched off
+        // already.
+        let rank = |member: &Member| {
+            let began_to_leave =
+                (member.standing == IngressNodeState::Leaving).then_some(member.since);
+            (member.standing, Reverse(began_to_leave))
+        };
+        let best = usable().map(|(_, member)| rank(member)).min();
+        usable().filter(|(_, member)| Some(rank(member)) == best).map(|(id, _)| *id).collect()
+    }
+
+    /// The confirmed public addresses of a node, IPv4 first.
+    pub fn addresses_of(&self, node_id: NodeId) -> impl Iterator<Item = IpAddr> {
+        self.addresses.get(&node_id).into_iter().flatten().copied()
+    }
+}
+
+/// A user's change of the [`Entrance`]. Each names only what it changes, so two of them never undo
+/// each other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "EntranceChange")]
+pub enum IngressNodesChange {
+    /// Replaces the confirmed addresses of a node.
+    Addresses {
+        node_id: NodeId,
+        addresses: BTreeSet<IpAddr>,
+    },
+    /// Sets those of the [`IngressNodesSettings`] that are given.
+    Times {
+        leave_timeout: Option<Duration>,
+        balancer_delay: Option<Duration>,
+    },
+    /// Ends the [`Departure`] of a node, if it has one.
+    Return(NodeId),
+    /// Adds a floating IP, or changes its mover.
+    PutFloating {
+        address: IpAddr,
+        mover: Mover,
+    },
+    RemoveFloating(IpAddr),
+    Records(RecordChange),
+}
+
+/// What still sends clients to a node that is leaving.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Awaited {
+    /// The leader has not checked the other nodes yet.
+    Checks,
+    /// DNS records name the node, or resolvers may still have such records.
+    Records,
+    FloatingAddress,
+    LoadBalancer,
+}
+
+impl std::fmt::Display for Awaited {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(match self {
+            Self::Checks => "the leader to check the ingress nodes",
+            Self::Records => "its DNS records to be removed and to expire",
+            Self::FloatingAddress => "the floating IP to move",
+            Self::LoadBalancer => "the load balancer to notice",
+        })
+    }
+}
+
+/// How far a node has come with leaving.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaveProgress {
+    /// No new client comes to it.
+    Left,
+    /// The node may go after `time_left` at the latest.
+    Waiting { awaited: Awaited, time_left: Duration },
+    /// [`IngressNodesSettings::leave_timeout`] has passed. It may go, although clients may still
+    /// come.
+    TimedOut(Awaited),
+    /// No other node can take its clients, so it may go at once.
+    Last,
+}
+
+impl LeaveProgress {
+    /// Whether the node's proxy may stop now.
+    pub const fn may_go(self) -> bool {
+        !matches!(self, Self::Waiting { .. })
+    }
+}
+
+/// The ingress, as users see it. Only its quotes may hold a secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "EntranceView")]
+pub struct IngressNodesView {
+    pub settings: IngressNodesSettings,
+    /// The ingress nodes, and the others that have a confirmed address, by name.
+    pub nodes: Vec<IngressNodeView>,
+    pub floating: Vec<FloatingView>,
+}
+
+/// One node of an [`IngressNodesView`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IngressNodeView {
+    pub id: NodeId,
+    pub name: String,
+    pub addresses: BTreeSet<IpAddr>,
+    /// `None` if it runs no proxy.
+    pub member: Option<Member>,
+    pub is_in_service: bool,
+    /// Set while it is drained or leaving.
+    pub progress: Option<LeaveProgress>,
+    pub departure: Option<Departure>,
+    /// It has returned from its last absence, and a load balancer has had the time to notice. The
+    /// next node may leave.
+    pub is_settled: bool,
+}

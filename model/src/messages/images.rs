@@ -1,0 +1,356 @@
+//! Images in a cluster: reports to the leader, and requests between nodes. See
+//! docs/explanations/images-in-a-cluster.md.
+//!
+//! An image is known by the digest that its name is pinned to: that of a manifest or of an index.
+
+use crate::cluster::node::{KeyDigest, Node};
+use crate::codec::Added;
+use crate::image::digest::Digest;
+use crate::image::reference::Reference;
+use crate::image::stack_images::StackHoldings;
+use crate::spec::Platform;
+use crate::{NodeId, NodeRole, ServiceId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::SocketAddr;
+
+/// Bytes of a piece. Only the last piece of a blob is shorter.
+pub const PIECE_BYTES: u64 = 256 << 10;
+
+/// Maximum number of images that a node announces.
+pub const HOLDINGS_MAX: usize = 4096;
+
+/// Maximum number of names, and of digests, that are announced for one image.
+pub const NAMES_PER_IMAGE_MAX: usize = 32;
+
+/// Maximum number of platforms that are announced for one image.
+pub const PLATFORMS_PER_IMAGE_MAX: usize = 32;
+
+/// A node that has got nothing for this long is starved, and may be sent to the registry.
+pub const STARVED_AFTER_MS: u64 = 5_000;
+
+/// While any node has this label, names that only workers have given are not used.
+pub const MANAGERS_ONLY_LABEL: &str = "shoal.images-from-managers-only";
+
+/// A worker with this label shares build steps with the managers, in both directions. Its images
+/// replace older ones of the same name.
+pub const BUILDER_LABEL: &str = "shoal.builder";
+
+impl Node {
+    /// Whether the node is trusted with the sources, secrets and results of builds: a manager, or a
+    /// worker with the label [`BUILDER_LABEL`].
+    pub fn is_builder(&self) -> bool {
+        self.spec.role == NodeRole::Manager
+            || self.manager.is_some()
+            || self.spec.labels.contains_key(BUILDER_LABEL)
+    }
+}
+
+/// The first frame of [`crate::rpc::Method::Images`], from a node to the leader.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ImageRequest {
+    /// The node's images. Another list follows at each change. The answers are [`ImageDirectives`].
+    Announce(Vec<HeldImage>),
+    /// Resolves a name to an image. The answer is an `Option<NameClaims>`.
+    Resolve(Reference),
+    /// Repeated while the node gets an image. The answer is a [`DownloadPlan`].
+    Download(DownloadState),
+    /// May `peer` have this image, which has these tags on the asking node? The answer is a `bool`.
+    Permit {
+        peer: NodeId,
+        image: Digest,
+        tags: Vec<Reference>,
+        /// The key that `peer` has shown.
+        key: Option<KeyDigest>,
+    },
+    /// A manager lets every node have this image for a minute. The answer is `()`.
+    Release(Digest),
+    /// The other nodes that this one shares build steps with. The answer is a `Vec<ImagePeer>`.
+    Builders,
+    /// What the services need of these images of the node, and of its volumes. The answer is
+    /// [`Needs`].
+    Needs(Vec<HeldImage>),
+    /// A manager asks whether the images of a service would survive the loss of a node. The answer
+    /// is a [`SecondCopy`].
+    SecondCopy(ServiceId),
+    /// A manager asks whether no registry has this image. The answer is an `Option<bool>`, which is
+    /// `None` if no node has it.
+    IsHomeMade(Digest),
+    /// A manager asks for the architectures of the nodes. The answer is a `BTreeSet<String>`. A
+    /// leader below level 9 gives none.
+    Architectures,
+    /// Asks which of the node's images and build caches of stacks can be removed. The answer is
+    /// [`crate::image::stack_images::StackLeftovers`]. A leader below level 9 gives none.
+    Leftovers(StackHoldings),
+}
+
+/// An image on a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldImage {
+    pub pin: Pin,
+    /// Further digests under which the node can serve the image.
+    pub aliases: Vec<Digest>,
+    /// The image's names and how each came to the node. Names with a tag come first.
+    pub names: Vec<(Reference, Provenance)>,
+    /// Whether no registry is known to have the image.
+    pub home_made: bool,
+    /// The cluster brought the image to this node and it has no tag, so the cluster may remove it.
+    pub borrowed: bool,
+    /// When each of `names` was given, by the node's clock. Zero: it is not known, or the name came
+    /// from elsewhere.
+    pub named_at: Vec<Timestamp>,
+    /// For an image with a tag, a digest of its layers and settings. Two imports of one archive
+    /// have the same.
+    pub essence: Option<Digest>,
+    /// Set if the node can also pass the image on for other architectures than that of `pin`.
+    #[serde(default, with = "Added::<9, 580>")]
+    pub index: Option<IndexPin>,
+}
+
+impl HeldImage {
+    /// Returns every digest that identifies the image.
+    pub fn digests(&self) -> impl Iterator<Item = &Digest> {
+        std::iter::once(&self.pin.digest).chain(&self.aliases)
+    }
+
+    /// Whether it has come from the repository of `name` in a registry.
+    pub fn is_pulled_from(&self, name: &Reference) -> bool {
+        let mut pulled = self.names.iter().filter(|(_, how)| *how == Provenance::Pulled);
+        pulled.any(|(own, _)| own.registry() == name.registry() && own.path() == name.path())
+    }
+}
+
+/// The manifest of an image for one platform.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pin {
+    pub digest: Digest,
+    pub media_type: String,
+    pub bytes: u64,
+    pub platform: Platform,
+}
+
+/// The index of an image for several architectures.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexPin {
+    pub digest: Digest,
+    pub media_type: String,
+    pub bytes: u64,
+    /// One manifest for each architecture that the node has, and at most
+    /// [`PLATFORMS_PER_IMAGE_MAX`].
+    pub manifests: Vec<Pin>,
+}
+
+impl IndexPin {
+    /// Whether the image is at hand for this platform.
+    pub fn has(&self, platform: &Platform) -> bool {
+        self.manifests.iter().any(|manifest| manifest.platform == *platform)
+    }
+}
+
+/// How a name came to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Provenance {
+    /// The name was given by a build, commit, load, import or tag on this node.
+    Made,
+    /// The name came from a registry, perhaps through other nodes.
+    Pulled,
+    /// The name was copied from the node that made the image.
+    Copied,
+}
+
+/// The best claims to a name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NameClaims {
+    pub rank: Priority,
+    /// One claim for each distinct image that has the name, with the name of a node that has that
+    /// image. More than one is a dispute. The claims of trusted nodes come first, the newest at
+    /// their head.
+    pub claims: Vec<(String, Pin)>,
+    /// The latest [`HeldImage::named_at`] among the claims.
+    pub newest: Timestamp,
+    /// The [`HeldImage::essence`] of the only claim.
+    pub essence: Option<Digest>,
+    /// The [`HeldImage::index`] of the first claim.
+    #[serde(default, with = "Added::<9, 581>")]
+    pub index: Option<IndexPin>,
+}
+
+/// The weight of a claim to a name, the strongest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename = "Rank")]
+pub enum Priority {
+    MadeOnManager,
+    PulledOnManager,
+    MadeOnWorker,
+    /// A manager has a copy, or the name has a digest.
+    Copy,
+}
+
+/// The state of a node that is getting an image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DownloadState {
+    pub image: Digest,
+    /// The image's name, as the task gives it.
+    pub name: Reference,
+    pub registry: RegistryUse,
+    /// See [`STARVED_AFTER_MS`].
+    pub starved: bool,
+    /// The nodes that have sent this node wrong data.
+    pub dropped: Vec<NodeId>,
+}
+
+/// A node's relation to the registry of an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RegistryUse {
+    /// The node has failed to get the image from the registry, or must not ask it.
+    Unable,
+    Able,
+    Fetching,
+}
+
+/// Where a node gets an image.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DownloadPlan {
+    pub sources: Vec<ImagePeer>,
+    /// Whether this node is the one that is to fetch the image from the registry.
+    pub fetch: bool,
+    /// The leader has had time to hear from every node.
+    pub settled: bool,
+    /// Whether nodes have the image, and none of them got it from the registry.
+    pub home_made: bool,
+}
+
+/// A node that has an image, or parts of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImagePeer {
+    pub node_id: NodeId,
+    /// The address of the node's bulk port.
+    pub addr: SocketAddr,
+    /// Whether the node has the whole image or reads it from the registry. Other sources only relay
+    /// pieces.
+    pub origin: bool,
+    /// The key that the node must present.
+    pub key: Option<KeyDigest>,
+}
+
+/// The instructions about images that the leader sends to a node periodically.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageDirectives {
+    /// Borrowed images that the cluster can do without on this node, by [`Pin::digest`].
+    pub idle: Vec<(Digest, Need)>,
+    /// Images of services that only one node has. This node is to get a copy.
+    pub spares: Vec<Reference>,
+    /// `None`: the leader is too old to tell.
+    pub needs: Option<Needs>,
+}
+
+/// What services need on one node, whether or not a container uses it now. Local commands don't
+/// clean it up.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Needs {
+    /// Images that a service runs or can roll back to, as its spec names them, each with the name
+    /// of one such service.
+    pub images: BTreeMap<Reference, String>,
+    /// The names of volumes.
+    pub volumes: BTreeSet<String>,
+}
+
+/// Whether a service's images that no registry has are on at least two nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SecondCopy {
+    /// The images are on two nodes, or a second copy would not help.
+    Done,
+    /// The leader has not heard from all nodes yet.
+    Unknown,
+    /// Only the node named `holder` has `image`.
+    Missing { image: Reference, holder: String, progress: CopyProgress },
+}
+
+/// How far the second copy of an image has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyProgress {
+    /// No other manager of the image's architecture is up.
+    Impossible,
+    /// A manager is told to get the image, but has not begun. It never does if its disk is too
+    /// full.
+    Ordered,
+    Transferring,
+}
+
+/// The services' need for an image, in ascending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Need {
+    Nothing,
+    /// A rollback would use the image.
+    Previous,
+    Present,
+}
+
+/// The SHA-256 hash of a piece.
+pub type PieceHash = [u8; 32];
+
+/// The first frame of [`crate::rpc::Method::Pieces`], between any two nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PeerRequest {
+    /// Index, manifest and configuration. The answer is a `Vec<Vec<u8>>`.
+    Documents(Digest),
+    /// The answers are lists of the pieces that the node has of these blobs, as it gets them:
+    /// `Vec<(Piece, PieceHash)>`.
+    Watch { image: Digest, blobs: Vec<Digest> },
+    /// Asks for one piece, while a watch is open. The answer is a [`PieceReply`].
+    Piece {
+        image: Digest,
+        blob: Digest,
+        index: u32,
+        hash: PieceHash,
+        /// Whether the caller knows of no relay that has the piece.
+        scarce: bool,
+    },
+    /// The build step with this key. The answer is an `Option<BuiltStep>`. If the caller then sends
+    /// `()`, the blob of the layer follows, outside of any frame.
+    Step(Digest),
+}
+
+/// The result of a build step.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BuiltStep {
+    pub created: Timestamp,
+    /// The digest of its layer's tar, and the bytes of the blob. `None`: it changed no file.
+    pub layer: Option<(Digest, u64)>,
+}
+
+/// A piece of one of the blobs of a watch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Piece {
+    /// The blob's index in the `blobs` of `PeerRequest::Watch`.
+    pub blob: u8,
+    pub index: u32,
+}
+
+/// The answer to a request for a piece.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PieceReply {
+    /// The piece's bytes follow, outside of any frame. The caller closes its side once it has them.
+    Granted,
+    /// Another node is getting the piece, and will relay it.
+    Taken,
+    /// The node is already uploading as much as it can.
+    Full,
+}
+
+/// [`crate::rpc::Method::TakeImage`]: a manager has a node get an image from the others. The answer
+/// is the number of bytes that were missing there.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TakeImage {
+    /// The image's name, with the tag that it is to have, if any.
+    pub name: Reference,
+    pub image: Digest,
+}
+
+/// A number that looks random but depends only on `value`. It breaks ties differently on each node.
+pub fn scatter(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}

@@ -1,0 +1,211 @@
+//! The dispatcher protocol: one bidirectional stream between an agent and the leader.
+//!
+//! The agent opens the stream with [`NodeMessage::Hello`]; the leader answers
+//! [`ManagerMessage::Welcome`], then a complete set of assignments, then changes. Either side may
+//! end the stream at any time; the agent then finds the leader again and starts over. Acknowledged
+//! data is never lost: statuses are repeated until acknowledged.
+
+use crate::cluster::node::{KeyDigest, NodeDescription};
+use crate::primitives::redacted::Redacted;
+use crate::{NodeId, NodeRole, SessionId, Task, TaskId, TaskStatus, Version};
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+
+/// Maximum number of task statuses in one message.
+pub const STATUSES_PER_MESSAGE_MAX: usize = 1_000;
+
+/// Maximum number of assignment changes in one message; a larger set comes in several.
+pub const CHANGES_PER_MESSAGE_MAX: usize = 500;
+
+/// The lease that [`ManagerMessage::Held`] grants. All versions must agree on it.
+pub const HELD_LEASE: std::time::Duration = std::time::Duration::from_secs(55);
+
+/// A message of the session from the agent to the leader.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeMessage {
+    /// Opens the session.
+    Hello {
+        description: Box<NodeDescription>,
+        /// Names of the volumes that the node has.
+        volumes: NodeVolumes,
+    },
+    /// "I live." Sent every heartbeat period; answered by [`ManagerMessage::HeartbeatAck`], which
+    /// renews the lease.
+    Heartbeat {
+        /// Counts up; the answer repeats it, so that the lease starts when the question was sent.
+        sequence: u64,
+    },
+    /// States of tasks, at most [`STATUSES_PER_MESSAGE_MAX`].
+    Statuses {
+        /// Repeated in the acknowledgement.
+        batch: u64,
+        /// Which task is in which state.
+        statuses: Vec<(TaskId, TaskStatus)>,
+    },
+    /// The description or the set of volumes has changed.
+    Describe {
+        description: Box<NodeDescription>,
+        /// Names of the volumes that the node has.
+        volumes: NodeVolumes,
+    },
+    /// A planned restart: do not declare this node down for the next 60 s of silence.
+    Hold {
+        /// Milliseconds; zero ends the hold.
+        duration_ms: u64,
+    },
+    /// The last message could not be applied: send everything again.
+    Resync,
+    /// The node leaves the cluster, or its daemon stops with its containers; its tasks may be
+    /// replaced at once.
+    Goodbye,
+    /// Asks for [`ManagerMessage::Drained`]. The node has reported that none of its tasks is ready
+    /// any more.
+    AwaitDrained,
+    /// Answers [`ManagerMessage::RollCall`] with its number.
+    Present(u64),
+}
+
+/// The request of [`crate::rpc::Method::ProlongLease`]: a heartbeat on a stream of its own, for a
+/// node whose session is held up by a long message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProlongLease {
+    pub session_id: SessionId,
+}
+
+/// The answer to [`ProlongLease`]. It may overtake the news that a task was replaced, so it only
+/// keeps alive what still lives. A lease that has ended begins again only in the session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseProlonged {
+    /// Milliseconds from the request to the kill of [fenced](crate::primitives::fencing) tasks.
+    pub fence_timeout_ms: u64,
+}
+
+/// The named volumes of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct NodeVolumes {
+    /// The volumes that exist on the node, sorted.
+    pub present: Vec<String>,
+    /// The volumes that the user has removed since the daemon started. Volumes missing for any
+    /// other reason are not listed: an unmounted disk must not cause data loss.
+    pub removed: Vec<String>,
+}
+
+/// A message of the session from the leader to the agent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ManagerMessage {
+    /// The session is open. It is sent again when one of its terms changes.
+    Welcome {
+        session_id: SessionId,
+        /// Milliseconds between heartbeats.
+        heartbeat_period_ms: u64,
+        /// Milliseconds from an answered heartbeat to the kill of
+        /// [fenced](crate::primitives::fencing) tasks.
+        fence_timeout_ms: u64,
+        /// The factor that is already included in `heartbeat_period_ms` and `fence_timeout_ms`: see
+        /// [`crate::Cluster::slowdown`].
+        slowdown: u32,
+        /// Whether the cluster [closes the cloud's metadata service](crate::cluster::CloudMetadata)
+        /// to tasks. It stands here so that a node knows it before its first task.
+        #[serde(default, with = "crate::codec::Added::<9, 104>")]
+        closes_cloud_metadata: bool,
+    },
+    /// The managers to try when this one is gone, and the version of the store that lists them.
+    Managers(Vec<ManagerPeer>, Version),
+    /// The role that the node should have now.
+    Role(NodeRole),
+    /// The tasks that the node must run.
+    Assignments(AssignmentsMessage),
+    /// Answers a heartbeat.
+    HeartbeatAck {
+        /// The number of the heartbeat that is answered.
+        sequence: u64,
+    },
+    /// The statuses of that batch are in the store.
+    StatusesAck {
+        /// The number of the batch in [`NodeMessage::Statuses`].
+        batch: u64,
+    },
+    /// The session is over, with the reason; reconnect.
+    Closed(String),
+    /// The node was removed from the cluster: it must stop running the cluster's tasks.
+    Removed,
+    /// The hold is in the store: the lease lasts for [`HELD_LEASE`] from when the node sent it. The
+    /// node ends the hold once no container has that deadline any more.
+    Held,
+    /// The roots in the node's description are outdated: a new certificate brings the right ones.
+    /// Sent only during and after a rotation of the root.
+    Renew,
+    /// Answers [`NodeMessage::AwaitDrained`]: every node that is heard of routes by the stored
+    /// statuses of this node's tasks.
+    Drained,
+    /// Another machine calls with this node's key, so the leader wants proof that this one lives.
+    /// Sent only to a node that has named its [boot](NodeDescription::boot).
+    RollCall(u64),
+    /// Another machine is this node, so this one must stop all that it does for the cluster. Sent
+    /// only to a node that has named its boot.
+    Cloned,
+}
+
+/// A manager's identity and address.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ManagerPeer {
+    pub node_id: NodeId,
+    /// The address of the manager's control port.
+    pub addr: SocketAddr,
+    /// The key that it must show. `None`: its certificate is proof enough. Lists for nodes have
+    /// keys only while there are [former managers](crate::Cluster::former_managers), so that
+    /// otherwise nodes follow a restored backup to a new machine.
+    pub key: Option<KeyDigest>,
+}
+
+/// Leaves out the key, which would fill the lines of the log.
+impl std::fmt::Debug for ManagerPeer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} at {}", self.node_id, self.addr)
+    }
+}
+
+/// A set of assignments or a change of it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssignmentsMessage {
+    /// Whether it replaces everything or changes something.
+    pub kind: AssignmentsKind,
+    /// Sequence number that the node must be at; ignored for a complete set.
+    pub applies_to: u64,
+    /// Sequence number that the node is at afterwards.
+    pub results_in: u64,
+    /// The changes, at most [`CHANGES_PER_MESSAGE_MAX`].
+    pub changes: Vec<AssignmentChange>,
+    /// More messages of the same set follow; unlisted tasks may only be removed after the last.
+    pub more: bool,
+    /// The tasks that the node must neither start nor stop for the leader. Each message of a
+    /// complete set has this value, and it holds until the next set.
+    #[serde(default, with = "crate::codec::Added::<9, 16>")]
+    pub standstill: crate::storage::found::Standstill,
+}
+
+/// Kind of an assignments message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AssignmentsKind {
+    /// Everything that the node must run; the rest must go.
+    Complete,
+    Incremental,
+}
+
+/// One change of what is assigned to a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AssignmentChange {
+    /// The node runs this task, or its desired state has changed. See also [`Task::is_draining`].
+    UpdateTask(Box<Task>),
+    /// The task's record is gone. The node stops the task if it runs, and forgets it.
+    RemoveTask(TaskId),
+    /// Credentials for the registry of a task's image. They come before the task itself, and are
+    /// never stored.
+    RegistryAuth {
+        task_id: TaskId,
+        /// See [`crate::ServiceSpec::registry_auth`].
+        auth: Redacted<String>,
+    },
+    /// The secrets and configs of these tasks, which follow.
+    Files { task_ids: Vec<TaskId>, files: crate::secret::TaskFiles },
+}

@@ -1,0 +1,400 @@
+//! Routes: which requests from the internet go to which service. See docs/reference/routes.md.
+//!
+//! This is what users declare. [`crate::route::proxy`] has what the proxies are sent.
+
+pub mod failed_requests;
+pub mod options;
+pub mod path_pattern;
+pub mod probe;
+pub mod proxy;
+pub mod reachability;
+pub mod request_counts;
+pub mod traefik;
+pub mod traffic_poll;
+
+use crate::codec::{Added, Setting};
+use crate::route::options::{Compression, Cors, ErrorPages, PageService, RateLimit, RequestHeader};
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
+use std::str::FromStr;
+
+/// Maximum number of routes of one service.
+pub const ROUTES_PER_SERVICE_MAX: usize = 100;
+/// The largest config that a route may name as a [page](RouteOptions::page_configs).
+pub const PAGE_BYTES_MAX: usize = 64 << 10;
+/// The longest name in DNS (RFC 1035).
+const HOST_BYTES_MAX: usize = 253;
+const LABEL_BYTES_MAX: usize = 63;
+const PATH_BYTES_MAX: usize = 1_024;
+
+/// A host name in lower case without a final dot. It may begin with `*.`, which stands for exactly
+/// one label.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Host(String);
+
+/// A path that matches itself and everything below it, by whole segments: `/api` matches `/api/a`
+/// but not `/apis`. It begins with a slash, and only `/` ends with one.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct PathPrefix(String);
+
+/// What a route claims. No two routes of a cluster have the same key.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct RouteKey {
+    pub host: Host,
+    pub path: PathPrefix,
+    #[serde(default, with = "Added::<9, 140>")]
+    pub only: Narrowing,
+}
+
+/// Which of the requests for a host and a path a route takes. The default is all. Only Traefik's
+/// labels set it, and only once every proxy can read it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+pub struct Narrowing {
+    /// The path ends with a slash: `/api/` does not match `/api`.
+    pub has_final_slash: bool,
+    /// Nothing below the path matches.
+    pub is_exact: bool,
+    /// Only these clients match. Others go on to the next route.
+    pub clients: Option<IpNet>,
+    /// These clients don't match.
+    pub except_clients: Vec<IpNet>,
+    /// Tells a route for plain HTTP from the one for HTTPS, if both exist.
+    pub is_plain_twin: bool,
+}
+
+/// Among the routes of Traefik's labels that match a request, the one with the highest rank gets
+/// it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename = "Rank")]
+pub struct Priority {
+    /// The route is only for connections without TLS, and there it comes before those for HTTPS.
+    pub is_plain: bool,
+    /// The priority of the router.
+    pub priority: i64,
+    /// Traefik leaves the order of equal priorities to chance. Here the stricter route comes first.
+    pub strictness: u8,
+}
+
+/// The options of a route that only Traefik's labels can set.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LabelOptions {
+    /// `None`: the longest prefix wins.
+    pub rank: Option<Priority>,
+    /// The header `Authorization` is removed after basic authentication.
+    pub removes_authorization: bool,
+    /// The stack in which the service of [`RouteOptions::forward_auth`] is looked for first, in
+    /// place of the route's own. Empty: in none.
+    pub auth_stack: Option<String>,
+    /// The first of these that changes the request's URL answers it.
+    pub redirects: Vec<RegexRedirect>,
+}
+
+/// Traefik's middleware `redirectregex`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegexRedirect {
+    /// The regular expression, which is searched for in the request's whole URL.
+    pub regex: String,
+    /// The text that replaces the match. It may name the capture groups of `regex`, as in `${1}`.
+    pub replacement: String,
+    pub is_permanent: bool,
+}
+
+impl RegexRedirect {
+    /// The most memory of a compiled expression, in bytes.
+    pub const COMPILED_BYTES_MAX: usize = 256 << 10;
+}
+
+/// One route of a service, as the user declares it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RouteSpec {
+    pub key: RouteKey,
+    /// The port of the tasks. It is not used if the route [redirects](RouteOptions::redirect). 0:
+    /// no request goes to a task.
+    pub port: u16,
+    pub options: RouteOptions,
+    /// The name of a secret in the format of `htpasswd`. Requests need the name and the password of
+    /// one of the users in its newest version.
+    pub basic_auth: Option<String>,
+}
+
+/// The cluster's settings that its proxies get.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ProxySettings {
+    /// Peers whose `X-Forwarded-*` headers are believed.
+    pub trusted_proxies: Vec<IpNet>,
+    /// Connections of [`Self::trusted_proxies`] begin with a header of the PROXY protocol, version
+    /// 1 or 2.
+    pub proxy_protocol: bool,
+    /// Each request is written to the access log.
+    pub access_log: bool,
+}
+
+/// The settings of a route that a proxy gets as they are.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct RouteOptions {
+    /// The task sees the path without the prefix, and the prefix in `X-Forwarded-Prefix`.
+    pub strip_prefix: bool,
+    /// The prefix may end within a segment, as Traefik's does: `/admin` also matches `/admin.php`.
+    /// Only Traefik's labels set this, so that a guard covers the same requests here as there.
+    pub partial_segment: bool,
+    pub protocol: BackendProtocol,
+    pub tls: RouteTls,
+    /// The clients that may use the route; empty: all.
+    pub allow: Vec<IpNet>,
+    /// Lines of `htpasswd` that stand in the spec itself, as Traefik's labels have them. They count
+    /// like those of [`RouteSpec::basic_auth`].
+    pub users: Vec<String>,
+    pub forward_auth: Option<ForwardAuth>,
+    /// Names and values that are set in every response. An empty value removes the header.
+    pub response_headers: Vec<(String, String)>,
+    /// The name of a cookie that keeps a client with one task.
+    pub sticky_cookie: Option<String>,
+    /// A larger request body is refused with status 413.
+    pub body_bytes_max: Option<u64>,
+    /// Every request is redirected to the same path on this host, over HTTPS, with status 308.
+    pub redirect: Option<Host>,
+    #[serde(default, with = "Added::<9, 141>")]
+    pub labels: LabelOptions,
+    /// The name of a config in HTML. Its newest version is the body of the 503 while the service is
+    /// scaled to zero. Proxies get the page in place of the name.
+    #[serde(default, with = "Setting::<9, 281>")]
+    pub stopped_page: Option<String>,
+    #[serde(default, with = "Setting::<9, 450>")]
+    pub request_headers: Vec<RequestHeader>,
+    #[serde(default, with = "Setting::<9, 451>")]
+    pub cors: Option<Cors>,
+    #[serde(default, with = "Setting::<9, 452>")]
+    pub compression: Option<Compression>,
+    /// A request has to be within all of these rate limits. Only Traefik's labels give more than
+    /// one.
+    #[serde(default, with = "Setting::<9, 453>")]
+    pub rate_limits: Vec<RateLimit>,
+    /// The proxy speaks [`Self::protocol`] to the tasks inside TLS.
+    #[serde(default, with = "Setting::<9, 454>")]
+    pub task_tls: bool,
+    #[serde(default, with = "Setting::<9, 455>")]
+    pub error_pages: Option<ErrorPages>,
+    /// The paths of requests may hold tokens, so no record, log or condition gets them.
+    #[serde(default, with = "Setting::<10, 840>")]
+    pub hides_paths: bool,
+}
+
+impl RouteOptions {
+    /// The names of the configs that the route shows as pages.
+    pub fn page_configs(&self) -> impl Iterator<Item = &str> {
+        let for_errors = self.error_pages.as_ref().and_then(ErrorPages::config);
+        self.stopped_page.as_deref().into_iter().chain(for_errors)
+    }
+
+    /// The service that makes the route's pages for errors.
+    pub fn page_service(&self) -> Option<&PageService> {
+        self.error_pages.as_ref()?.service()
+    }
+}
+
+/// How the proxy speaks to the tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum BackendProtocol {
+    /// HTTP/1.1, and HTTP/2 for requests whose content type is gRPC's.
+    #[default]
+    Http,
+    /// HTTP/2 for all requests.
+    H2c,
+}
+
+/// What a route does on ports 80 and 443.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum RouteTls {
+    /// HTTPS is served, and HTTP is redirected to it.
+    #[default]
+    Required,
+    /// Only HTTP is served and no certificate is ordered, for a balancer in front that ends TLS.
+    Off,
+}
+
+/// A server that is asked about each request. An answer of 2xx admits it, and any other goes back
+/// to the client.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForwardAuth {
+    /// The name of a service of the cluster. It is reached by plain HTTP, through the mesh.
+    pub service: String,
+    pub port: u16,
+    /// The path and the query of the request to the authentication service.
+    pub path: String,
+    /// Headers of the answer that are passed on to the task. The client's own headers of these
+    /// names are dropped.
+    pub copy_headers: Vec<String>,
+}
+
+/// A host or a path that no route can have.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RouteError {
+    #[error(
+        "`{0}` is not a host name: use letters, digits, `-` and `.`, as in `shop.example.com` or \
+         `*.example.com`, and write an international name with `xn--`"
+    )]
+    Host(String),
+    #[error(
+        "`{0}` is not a path prefix: begin with `/`, and use no empty, `.` or `..` segment, and \
+         only letters, digits and `-._~@+`"
+    )]
+    Path(String),
+}
+
+impl Host {
+    /// The name, with the `*.` of a wildcard.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Whether the name begins with `*.`.
+    pub fn is_wildcard(&self) -> bool {
+        self.0.starts_with("*.")
+    }
+}
+
+impl FromStr for Host {
+    type Err = RouteError;
+
+    fn from_str(text: &str) -> Result<Self, RouteError> {
+        let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+        let rest = name.strip_prefix("*.").unwrap_or(&name);
+        let is_label = |label: &str| {
+            (1..=LABEL_BYTES_MAX).contains(&label.len())
+                && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+                && !label.starts_with('-')
+                && !label.ends_with('-')
+        };
+        // A last label of digits makes an address, which TLS does not send as a name.
+        let is_address = rest.rsplit('.').next().is_some_and(|top| top.parse::<u64>().is_ok());
+        let is_valid = name.len() <= HOST_BYTES_MAX && rest.split('.').all(is_label) && !is_address;
+        if is_valid { Ok(Self(name)) } else { Err(RouteError::Host(text.to_owned())) }
+    }
+}
+
+impl PathPrefix {
+    /// The path, with its first slash.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Whether the prefix matches every path.
+    pub fn is_root(&self) -> bool {
+        self.0 == "/"
+    }
+}
+
+impl Default for PathPrefix {
+    fn default() -> Self {
+        Self("/".to_owned())
+    }
+}
+
+impl FromStr for PathPrefix {
+    type Err = RouteError;
+
+    fn from_str(text: &str) -> Result<Self, RouteError> {
+        if text.is_empty() || text == "/" {
+            return Ok(Self::default());
+        }
+        let path = text.strip_suffix('/').unwrap_or(text);
+        let is_segment = |segment: &str| {
+            !matches!(segment, "" | "." | "..")
+                && segment
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"-._~@+".contains(&byte))
+        };
+        let is_valid = path.len() <= PATH_BYTES_MAX
+            && path.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_segment));
+        if is_valid { Ok(Self(path.to_owned())) } else { Err(RouteError::Path(text.to_owned())) }
+    }
+}
+
+impl RouteKey {
+    /// The key of all requests for the host and the path. It sorts before the narrower ones.
+    pub fn new(host: Host, path: PathPrefix) -> Self {
+        Self { host, path, only: Narrowing::default() }
+    }
+}
+
+impl FromStr for RouteKey {
+    type Err = RouteError;
+
+    /// Reads `HOST[/PATH]`.
+    fn from_str(text: &str) -> Result<Self, RouteError> {
+        let (host, path) = text.split_at(text.find('/').unwrap_or(text.len()));
+        Ok(Self::new(host.parse()?, path.parse()?))
+    }
+}
+
+impl RouteSpec {
+    /// A route without options.
+    pub fn new(key: RouteKey, port: u16) -> Self {
+        Self { key, port, options: RouteOptions::default(), basic_auth: None }
+    }
+
+    /// The port at which tasks get the route's requests. `None` if the proxy answers all of them
+    /// itself.
+    pub fn task_port(&self) -> Option<u16> {
+        (self.port != 0 && self.options.redirect.is_none()).then_some(self.port)
+    }
+
+    /// A route that refuses every request, so that no other route serves them. It allows only an
+    /// address that no client has, which the proxies of every version understand.
+    pub fn closed(key: RouteKey) -> Self {
+        let nobody = IpNet::from(IpAddr::from(Ipv4Addr::BROADCAST));
+        let options = RouteOptions { allow: vec![nobody], ..RouteOptions::default() };
+        Self { options, ..Self::new(key, 0) }
+    }
+
+    /// Whether tasks answer the route's requests.
+    pub const fn leads_to_tasks(&self) -> bool {
+        self.port != 0 && self.options.redirect.is_none()
+    }
+
+    /// Whether the route neither leads to a task nor redirects.
+    pub fn is_closed(&self) -> bool {
+        let options = &self.options;
+        self.port == 0 && options.redirect.is_none() && options.labels.redirects.is_empty()
+    }
+}
+
+impl fmt::Display for Host {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+/// `HOST[/PATH]`. A narrower key looks like `http://HOST/PATH$[from BLOCK][not from BLOCK]`.
+impl fmt::Display for RouteKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let only = &self.only;
+        let scheme = if only.is_plain_twin { "http://" } else { "" };
+        let path = if self.path.is_root() { "" } else { self.path.as_str() };
+        let slash = if only.has_final_slash { "/" } else { "" };
+        let end = if only.is_exact { "$" } else { "" };
+        write!(f, "{scheme}{}{path}{slash}{end}", self.host)?;
+        only.clients.iter().try_for_each(|block| write!(f, "[from {block}]"))?;
+        only.except_clients.iter().try_for_each(|block| write!(f, "[not from {block}]"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_have_one_form() {
+        let key = |text: &str| text.parse::<RouteKey>().map(|key| key.to_string()).ok();
+        assert_eq!(key("Shop.Example.com./").as_deref(), Some("shop.example.com"));
+        assert_eq!(key("*.a.test/api/v1/").as_deref(), Some("*.a.test/api/v1"));
+        for bad in ["", "*", "a.*.b", "a..b", "-a.b", "a_b.c", "1.2.3.4", "a//", "a/../b", "a/%2f"]
+        {
+            assert_eq!(key(bad), None, "{bad}");
+        }
+    }
+}

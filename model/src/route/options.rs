@@ -1,0 +1,267 @@
+//! The options of a route that change its requests or its responses. See
+//! docs/reference/route-options.md.
+
+use crate::ServiceId;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+
+/// The headers that say where a message ends or what becomes of its connection, which only the
+/// proxy may decide.
+const FRAMING_HEADERS: [&str; 10] = [
+    "connection",
+    "content-length",
+    "expect",
+    "http2-settings",
+    "keep-alive",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// When an option sees a request. Traefik's labels choose that by the order of their middlewares.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub enum Stage {
+    /// Before basic and forward authentication, so also for requests that these refuse.
+    #[default]
+    BeforeLogin,
+    AfterLogin,
+}
+
+/// A header that is set in every request, in place of the client's.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestHeader {
+    pub name: String,
+    /// Empty: the header is removed. It may be a token, so readers don't see it.
+    pub value: String,
+    pub stage: Stage,
+}
+
+/// Which pages of other origins a browser lets read the route's responses.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Cors {
+    /// Each is `SCHEME://HOST[:PORT]`, or `*` for all.
+    pub origins: Vec<String>,
+    /// Regular expressions that are looked for in an origin. Only Traefik's labels set them.
+    pub origin_patterns: Vec<String>,
+    /// The methods that a page may use. Empty: those that the browser asks for.
+    pub methods: Vec<String>,
+    /// The headers that a page may send. Empty: those that the browser asks for.
+    pub headers: Vec<String>,
+    /// The headers of a response that a page may read.
+    pub exposed_headers: Vec<String>,
+    /// A page may send cookies and passwords.
+    pub allows_credentials: bool,
+    /// For how long a browser may remember the answer to a preflight.
+    pub max_age_s: Option<u32>,
+    /// When preflights are answered.
+    pub stage: Stage,
+    /// As in Traefik, an empty list allows nothing, and the task's own headers for CORS stay unless
+    /// they are replaced.
+    pub is_from_labels: bool,
+}
+
+/// Which responses are compressed, and how.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compression {
+    /// The encodings on offer. Of those that a client prefers equally, the first is used.
+    pub encodings: Vec<Encoding>,
+    /// A response that is known to be shorter stays as it is.
+    pub bytes_min: u64,
+    /// Media types in lower case. Empty: the usual kinds of text.
+    pub included_types: Vec<String>,
+    pub excluded_types: Vec<String>,
+}
+
+/// A content coding of HTTP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Encoding {
+    Gzip,
+    Zstd,
+}
+
+/// How many requests one client may send to one route, on each ingress node.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RateLimit {
+    /// The average number of requests that are allowed in each period. At least 1.
+    pub requests: u32,
+    /// From 1 to [`Self::PERIOD_MS_MAX`].
+    pub period_ms: u64,
+    /// How many requests may come at once. `None`: as many as in a period.
+    pub burst: Option<u32>,
+    pub counted_by: CountedBy,
+    pub stage: Stage,
+}
+
+/// Which requests count as those of one client. Only Traefik's labels choose anything other than
+/// `Address`.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub enum CountedBy {
+    /// An address of IPv4, or a /64 of IPv6.
+    #[default]
+    Address,
+    /// The value of this header.
+    Header(String),
+    Host,
+}
+
+/// A page that replaces the body of some responses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ErrorPages {
+    /// Empty: [`StatusRange::GATEWAY`]. A status below 400 never gets the page.
+    pub statuses: Vec<StatusRange>,
+    pub source: PageSource,
+}
+
+/// Where a page for errors comes from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PageSource {
+    /// The name of a config in HTML. Proxies get its newest version as
+    /// [`crate::route::proxy::ProxyRoute::error_page`].
+    Config(String),
+    /// A service makes the page. Only Traefik's labels choose this.
+    Service(PageService),
+}
+
+/// The service of Traefik's middleware `errors`, which is asked for each page.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PageService {
+    pub service_id: ServiceId,
+    pub port: u16,
+    /// The path and the query. `{status}`, `{originalStatus}` and `{url}` are filled in.
+    pub path: String,
+    /// In each pair, a status within the range is replaced by the single status before the client
+    /// gets it.
+    pub rewrites: Vec<(StatusRange, u16)>,
+    /// If this stage is after the login, the page service is not asked about requests that the
+    /// login refuses.
+    pub stage: Stage,
+    /// The service is not asked about clients outside of the route's allowed addresses.
+    pub skips_strangers: bool,
+}
+
+/// The statuses from `first` to `last`, with both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatusRange {
+    pub first: u16,
+    pub last: u16,
+}
+
+/// A text that is no [`StatusRange`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{0}`: expected a status such as 404, or a range such as 500-599")]
+pub struct NoStatusRange(String);
+
+/// Whether no route may set a header of this name in a request.
+pub fn is_framing_header(name: &str) -> bool {
+    FRAMING_HEADERS.iter().any(|framing| framing.eq_ignore_ascii_case(name))
+}
+
+/// Whether the text can be the name of a header, a method or a cookie (RFC 9110, section 5.6.2).
+pub fn is_token(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+    !text.is_empty() && text.bytes().all(is_allowed)
+}
+
+/// Whether the text is `HOST[:PORT]`, with a name or an address.
+pub fn is_authority(text: &str) -> bool {
+    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let with_port = text.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    let host = with_port.map_or(text, |(host, _)| host);
+    match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => !host.is_empty() && host.bytes().all(is_name),
+    }
+}
+
+impl RequestHeader {
+    /// Whether it is the header `Host`, which can be changed and not removed.
+    pub fn is_host(&self) -> bool {
+        self.name.eq_ignore_ascii_case("host")
+    }
+}
+
+impl Default for Compression {
+    fn default() -> Self {
+        Self {
+            encodings: vec![Encoding::Zstd, Encoding::Gzip],
+            bytes_min: 1_024,
+            included_types: Vec::new(),
+            excluded_types: Vec::new(),
+        }
+    }
+}
+
+impl Encoding {
+    /// The word in `Accept-Encoding` and `Content-Encoding`.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Gzip => "gzip",
+            Self::Zstd => "zstd",
+        }
+    }
+}
+
+impl RateLimit {
+    /// The longest period: 30 days.
+    pub const PERIOD_MS_MAX: u64 = 30 * 24 * 3_600_000;
+}
+
+impl ErrorPages {
+    /// Whether a response with this status gets the page.
+    pub fn covers(&self, status: u16) -> bool {
+        let by_default = self.statuses.is_empty() && StatusRange::GATEWAY.contains(status);
+        status >= 400 && (by_default || self.statuses.iter().any(|range| range.contains(status)))
+    }
+
+    /// The name of the config, if the page is one.
+    pub fn config(&self) -> Option<&str> {
+        match &self.source {
+            PageSource::Config(name) => Some(name),
+            PageSource::Service(_) => None,
+        }
+    }
+
+    /// The service, if one makes the page.
+    pub const fn service(&self) -> Option<&PageService> {
+        match &self.source {
+            PageSource::Config(_) => None,
+            PageSource::Service(service) => Some(service),
+        }
+    }
+}
+
+impl StatusRange {
+    /// What a proxy answers when no task does.
+    pub const GATEWAY: Self = Self { first: 502, last: 504 };
+
+    /// Whether the status is in the range.
+    pub const fn contains(self, status: u16) -> bool {
+        self.first <= status && status <= self.last
+    }
+}
+
+impl FromStr for StatusRange {
+    type Err = NoStatusRange;
+
+    fn from_str(text: &str) -> Result<Self, NoStatusRange> {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        let ends = first.parse().ok().zip(last.parse().ok());
+        let range = ends.map(|(first, last)| Self { first, last });
+        range
+            .filter(|range| range.first <= range.last)
+            .ok_or_else(|| NoStatusRange(text.escape_debug().to_string()))
+    }
+}
+
+impl fmt::Display for StatusRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.first == self.last {
+            write!(f, "{}", self.first)
+        } else {
+            write!(f, "{}-{}", self.first, self.last)
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Traffic polls: how the leader learns which requests fail, while it analyses a release or
+//! suspects a route.
+//!
+//! The leader sends each proxy a [`TrafficPoll`] again and again. The proxy answers with what it
+//! has counted since the previous poll, so the numbers of two versions always cover the same time.
+//! An answer has no address and no URL, and its size does not depend on what clients send.
+
+use crate::codec::Added;
+use crate::route::RouteKey;
+use crate::{ServiceId, TaskId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// Clients and paths are each hashed into this many buckets, in the same way on all nodes.
+pub const BUCKETS: usize = 16;
+
+/// What a proxy is to count from now on. It stops counting whatever is left out.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename = "Survey")]
+pub struct TrafficPoll {
+    /// The routes, and whether the proxy is to [probe](Tally::probes) each.
+    pub routes: BTreeMap<RouteKey, bool>,
+    pub services: BTreeMap<ServiceId, Comparison>,
+}
+
+/// The two versions of a service whose requests are counted apart.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Comparison {
+    /// The serial changes when the compared tasks do. Counting then begins again.
+    pub serial: u64,
+    pub tasks: Versions<BTreeSet<TaskId>>,
+    /// The route by which the proxy is to [probe](Tally::probes) both versions.
+    pub probe: Option<RouteKey>,
+}
+
+/// What a proxy has counted since the previous poll. It has one entry for each entry of the poll.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename = "SurveyAnswer")]
+pub struct TrafficPollAnswer {
+    pub routes: BTreeMap<RouteKey, Tally>,
+    pub services: BTreeMap<ServiceId, Compared>,
+}
+
+/// The answer to a [`Comparison`].
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Compared {
+    pub serial: u64,
+    /// The service has had a client in the last seconds, also before the first poll.
+    pub is_visited: bool,
+    /// Each attempt counts, so a request that was repeated elsewhere still counts against the task
+    /// that failed it.
+    pub tallies: Versions<Tally>,
+    /// The requests that each version has accepted and refused. They are also counted while only
+    /// one version serves.
+    #[serde(default, with = "Added::<10, 780>")]
+    pub receptions: Versions<Receptions>,
+    /// Each new task has a download that waits for its client, and may thereby occupy a worker.
+    #[serde(default, with = "Added::<10, 981>")]
+    pub is_held: bool,
+}
+
+/// Which requests a version has accepted, and which it has refused.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Receptions {
+    /// The accepted client requests are `served`, and the refused ones `failed`. Requests for
+    /// static files are left out, because they often don't reach the application.
+    #[serde(rename = "visitors")]
+    pub users: Tally,
+    /// The refused requests of `users`, counted by the answer that they got.
+    pub refusals: BTreeMap<Refusal, u64>,
+    /// The answer to the last probe.
+    pub front: Option<Reception>,
+}
+
+/// What an answer means for the one who has asked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reception {
+    /// The request was served, was redirected, or was asked to log in.
+    Accepted,
+    Refused(Refusal),
+    /// The task has failed or is overloaded, so it is not known whether it would accept the
+    /// request.
+    Unknown,
+}
+
+/// An answer that reports no fault of the server, and still leaves the client without the page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Refusal {
+    /// A status of 4xx.
+    Status(u16),
+    /// A redirect to the address that was asked for, or redirects that have no end.
+    Loop,
+}
+
+/// Something that the old and the new version of a service each have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Versions<T> {
+    pub old: T,
+    pub new: T,
+}
+
+/// The requests of a route or a version. Each request of a client is in one bucket of `clients`,
+/// and in one of `paths`.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Tally {
+    pub clients: [Counts; BUCKETS],
+    pub paths: [Counts; BUCKETS],
+    /// The proxy's own requests, which ask for the route's path with `GET`.
+    pub probes: Counts,
+}
+
+/// Some requests. One is counted when it is sent and again when it ends, which may be in a later
+/// poll. Sums saturate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Counts {
+    pub sent: u64,
+    /// Answers with a status below 500.
+    pub served: u64,
+    /// Answers with a status of 5xx, and requests that broke off or found no connection.
+    pub failed: u64,
+}
+
+/// The numbers by which a version is analysed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Score {
+    #[serde(rename = "visitors")]
+    pub users: Versions<Counts>,
+    pub probes: Versions<Counts>,
+    /// The new version's usual answer, if the numbers count refused requests as the failed ones.
+    #[serde(default, with = "Added::<10, 781>")]
+    pub refusal: Option<Refusal>,
+}
+
+impl Refusal {
+    /// Whether the refusal may be intended: a page that was removed, or put behind a login, gives
+    /// the same status.
+    pub const fn may_be_meant(self) -> bool {
+        matches!(self, Self::Status(403..=405 | 410))
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Status(status) => write!(f, "status {status}"),
+            Self::Loop => f.write_str("a loop of redirects"),
+        }
+    }
+}
+
+impl<T> Versions<T> {
+    /// Applies `part` to the values of both the old and the new version.
+    pub fn map<U>(&self, part: impl Fn(&T) -> U) -> Versions<U> {
+        Versions { old: part(&self.old), new: part(&self.new) }
+    }
+}
+
+impl Tally {
+    /// All client requests.
+    pub fn users(&self) -> Counts {
+        self.clients.iter().copied().sum()
+    }
+
+    /// Adds the requests of another time or another node.
+    pub fn merge(&mut self, other: &Self) {
+        let own = self.clients.iter_mut().chain(&mut self.paths);
+        for (sum, more) in own.zip(other.clients.iter().chain(&other.paths)) {
+            *sum = sum.plus(*more);
+        }
+        self.probes = self.probes.plus(other.probes);
+    }
+}
+
+impl Counts {
+    /// The requests of both.
+    #[must_use]
+    pub const fn plus(self, other: Self) -> Self {
+        Self {
+            sent: self.sent.saturating_add(other.sent),
+            served: self.served.saturating_add(other.served),
+            failed: self.failed.saturating_add(other.failed),
+        }
+    }
+
+    /// The requests that have ended.
+    pub const fn ended(self) -> u64 {
+        self.served.saturating_add(self.failed)
+    }
+
+    /// The requests that have ended, and those that still wait for an answer or were given up by
+    /// their client.
+    pub fn total(self) -> u64 {
+        self.sent.max(self.ended())
+    }
+}
+
+impl std::iter::Sum for Counts {
+    fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
+        all.fold(Self::default(), Self::plus)
+    }
+}
+
+/// `the new version failed 9 of 9 requests, while the old one failed 0 of 11`, and the same for the
+/// probes if there were any.
+impl fmt::Display for Score {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown = |counts: &Counts| format!("{} of {}", counts.failed, counts.ended());
+        if let Some(refusal) = self.refusal {
+            let refused = match self.users.new.failed {
+                0 => "Shoal's test requests for the front page".to_owned(),
+                _ => format!("{} requests", shown(&self.users.new)),
+            };
+            return write!(
+                f,
+                "the new version refused {refused} with {refusal}, unlike the old one (if that is \
+                 meant, release it with `x-judge: off` in the service, or with `svc update --judge off`)"
+            );
+        }
+        if self.users.new.sent == 0 && self.probes.new.ended() > 0 {
+            let Versions { old, new } = self.probes.map(shown);
+            return write!(
+                f,
+                "the new version failed {new} test requests that Shoal sent to its route, while the old one failed {old}"
+            );
+        }
+        let Versions { old, new } = self.users.map(shown);
+        write!(f, "the new version failed {new} requests, while the old one failed {old}")?;
+        if self.probes.new.ended() == 0 {
+            return Ok(());
+        }
+        let Versions { old, new } = self.probes.map(shown);
+        write!(
+            f,
+            " (of Shoal's own test requests, the new one failed {new}, and the old one {old})"
+        )
+    }
+}

@@ -1,0 +1,48 @@
+//! The settings of autoscaling. [`crate::service::automation`] has the rules that need the rest of
+//! a spec.
+
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The range and the targets of an autoscaled service. The count itself stays in
+/// [`crate::ServiceSpec::mode`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Autoscale {
+    /// At least 1.
+    pub min: u64,
+    pub max: u64,
+    /// The mean use to aim for, as a share of a task's limit, or else of its reservation, or else
+    /// of one CPU. Without any target, this one has its default.
+    pub cpu_percent: Option<u8>,
+    /// The mean use of memory to aim for, as a share of a task's limit, or else of its reservation.
+    /// The task must have one of the two.
+    pub memory_percent: Option<u8>,
+    /// See [`Self::down_delay`].
+    pub down_delay_ms: Option<u64>,
+    /// See [`Self::warm_up`].
+    pub warm_up_ms: Option<u64>,
+}
+
+impl Autoscale {
+    /// The count in the range that is closest to `replicas`. Unlike `clamp`, it accepts a range
+    /// that is not valid.
+    pub fn nearest(&self, replicas: u64) -> u64 {
+        replicas.max(self.min).min(self.max)
+    }
+
+    /// The target for the CPU that is in force.
+    pub fn cpu_target(&self) -> Option<u8> {
+        self.cpu_percent.or(self.memory_percent.is_none().then_some(70))
+    }
+
+    /// How long fewer replicas must have been enough before any is removed.
+    pub fn down_delay(&self) -> Duration {
+        Duration::from_millis(self.down_delay_ms.unwrap_or(300_000))
+    }
+
+    /// How long a task must have served before its use counts, because many programs are busy while
+    /// they start.
+    pub fn warm_up(&self) -> Duration {
+        Duration::from_millis(self.warm_up_ms.unwrap_or(30_000))
+    }
+}

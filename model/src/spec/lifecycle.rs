@@ -1,0 +1,83 @@
+//! How the containers of a service live: as Swarm's tasks do, or as Compose's containers do. See
+//! docs/reference/lifecycle.md.
+
+use crate::TaskId;
+use crate::codec::Added;
+use serde::{Deserialize, Serialize};
+
+/// Maximum length of [`crate::TaskStatus::anonymous_volumes`].
+pub const ANONYMOUS_VOLUMES_MAX: usize = 8;
+
+/// The longest label of a name in DNS.
+const HOSTNAME_BYTES_MAX: usize = 63;
+
+/// The rules by which the containers of a service live.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Lifecycle {
+    /// Each container starts afresh, and gets connections only once it is ready.
+    #[default]
+    Swarm,
+    /// The host name and the anonymous volumes belong to the slot. The service's name works before
+    /// a task is ready, and a slow start is no failure.
+    Compose,
+}
+
+/// What the leader tells a node about the life of one task.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TaskTerms {
+    pub start_grace: StartGrace,
+    /// The earlier task of the slot whose anonymous volumes this one gets, if that has ended on the
+    /// same node.
+    pub inherits_from: Option<TaskId>,
+    /// If the program exits with 0 on its own, its node does not restart it. The leader then
+    /// decides whether the service is a job.
+    pub may_complete: bool,
+    /// Other services are updated once this task is ready, and may exit if they can't reach it. So
+    /// without a check of its own, it first gets some time to listen on a port.
+    pub is_awaited: bool,
+    /// The services that the task's service depended on when the task was made, also through
+    /// others. At a shutdown, their containers stop after this task's.
+    #[serde(default, with = "Added::<11, 54>")]
+    pub depends_on: Vec<String>,
+}
+
+/// How long a container that has never been healthy may fail its health check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum StartGrace {
+    /// The container may fail its health check only as long as the check itself allows.
+    #[default]
+    None,
+    Milliseconds(u64),
+    Unlimited,
+}
+
+/// A volume without a name of the user's, such as an image's `VOLUME`, which a slot keeps.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AnonymousVolume {
+    /// The absolute path in the container.
+    pub target: String,
+    /// Its name on the node: hexadecimal digits.
+    pub name: String,
+    /// A program has written a file to the volume.
+    pub has_data: bool,
+}
+
+/// The host name of a slot, such as `shop-db-1`. Programs name their data after it, so the result
+/// for given arguments must never change.
+pub(crate) fn slot_hostname(service: &str, slot: &str) -> String {
+    let plain = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '-' };
+    let space = HOSTNAME_BYTES_MAX.saturating_sub(slot.len() + 1);
+    let service: String = service.chars().map(plain).take(space).collect();
+    format!("{service}-{slot}").to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::slot_hostname;
+
+    #[test]
+    fn the_host_name_of_a_slot_is_one_label_that_ends_with_the_slot() {
+        assert_eq!(slot_hostname("Shop_my.db", "2"), "shop-my-db-2");
+        assert_eq!(slot_hostname(&"a".repeat(63), "12"), "a".repeat(60) + "-12");
+    }
+}

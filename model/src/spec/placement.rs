@@ -1,0 +1,87 @@
+//! Affinity and anti-affinity between services, and the moves of tasks that rebalance a service.
+//!
+//! None of this is part of a task's spec, so a change of it replaces no task. See
+//! docs/reference/placement.md.
+
+use crate::{NodeId, TaskId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// Maximum length of [`crate::ServiceSpec::affinities`].
+pub const AFFINITIES_MAX: usize = 16;
+
+/// A demand on where a service's tasks run, given where those of another service do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Affinity {
+    pub kind: AffinityKind,
+    /// The other service's name. It need not exist. With [`AffinityKind::Apart`] it may be the
+    /// service itself.
+    pub service: String,
+    /// The node label whose values are the places. `None`: each node is a place.
+    pub label: Option<String>,
+    /// Whether the affinity only ranks the nodes. Otherwise it is a rule, and a task waits rather
+    /// than break it.
+    pub is_preference: bool,
+}
+
+/// The direction of an [`Affinity`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AffinityKind {
+    /// Each task is in a place that has a task of the other service.
+    Near,
+    /// No place has tasks of both. This binds the other service too.
+    Apart,
+}
+
+/// Written as its flag, such as `--apart db,by=zone,prefer`.
+impl std::fmt::Display for Affinity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let flag = if self.kind == AffinityKind::Near { "near" } else { "apart" };
+        write!(f, "--{flag} {}", self.service)?;
+        self.label.iter().try_for_each(|label| write!(f, ",by={label}"))?;
+        f.write_str(if self.is_preference { ",prefer" } else { "" })
+    }
+}
+
+/// With which other tasks of its stack a service's tasks share a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Together {
+    /// Each slot is placed independently, and may get a volume of its own.
+    #[default]
+    Off,
+    /// The tasks share a node with all tasks that mount the same data, so that one name is one
+    /// volume.
+    Data,
+    /// As [`Self::Data`], and with all services that have this value too.
+    Stack,
+}
+
+/// How far the leader is in moving a service's tasks.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Rebalance {
+    /// When the user asked to rebalance the service. `None` once the rebalance has ended.
+    pub requested_at: Option<Timestamp>,
+    /// The move that is under way. It ends when the old task has stopped.
+    pub current: Option<Move>,
+    /// Tasks that were moved since the last request.
+    pub moved: u64,
+    /// The last move, if it was given up.
+    pub failure: Option<FailedMove>,
+}
+
+/// The replacement of a task by one on another node. The old one serves until the new one has
+/// proved itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    pub old: TaskId,
+    pub new: TaskId,
+    /// The node for the new task.
+    pub to: NodeId,
+}
+
+/// A move whose new task did not come to serve. The old task was not touched.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedMove {
+    pub at: Timestamp,
+    /// Why the move failed. It may quote the error of a task.
+    pub reason: String,
+}

@@ -1,0 +1,262 @@
+//! The backup catalog: the backups that the cluster expects to find in a repository.
+//!
+//! Each backup and each check compares the repository with the [`Catalog`]. A snapshot too few was
+//! deleted by somebody else. A snapshot too many was made by this cluster before its disks were put
+//! back, or by a copy of it. See docs/reference/restores.md.
+
+use crate::{NodeId, OperationId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The maximum number of snapshots in each list of an [`Inventory`].
+pub const NOTED_MAX: usize = 128;
+
+/// The most backup attempts that a catalog remembers until it is next compared with the repository.
+const ATTEMPTS_MAX: usize = 32;
+/// How many backup attempts a catalog keeps after a comparison with the repository, because a
+/// former primary node may finish its upload late.
+const LATE_ATTEMPTS_MAX: usize = 4;
+
+/// The record of the snapshots of one volume, or of the cluster's state.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename = "Ledger")]
+pub struct Catalog {
+    /// The last backups that have ended. Each may have left a snapshot that was never reported.
+    pub attempts: Vec<OperationId>,
+    pub inventory: Inventory,
+}
+
+/// What the last comparison of a repository with its catalog has found.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Inventory {
+    /// The leader raises the revision with each backup and each acceptance. A node reports the
+    /// revision that it has begun with, so its report can't undo a later change.
+    pub revision: u64,
+    /// The cluster's own snapshots, the oldest first. If there are too many, these are the newest
+    /// and a sample of the others.
+    pub present: Vec<Noted>,
+    /// A snapshot up to this time counts as the cluster's own, although it is not noted.
+    pub accepted_until: Timestamp,
+    /// The snapshots that are gone although the retention keeps them, the oldest first.
+    pub missing: Vec<Noted>,
+    /// The snapshots that the cluster does not remember.
+    pub unknown: Option<Sighting>,
+    /// The snapshots of other clusters that were restored from this one's state.
+    pub of_drills: Option<Sighting>,
+    /// The time in the [`Caveat::Restored`] of this cluster's own snapshots.
+    pub restored_at: Option<Timestamp>,
+    /// For a repository in a directory: the node that has made the last backup. Another node may
+    /// see another directory at that path.
+    #[serde(rename = "folder_of")]
+    pub directory_of: Option<NodeId>,
+    /// The last backup that the volume's primary node has noted on its disk.
+    pub disk_note: Option<DiskNote>,
+    /// The cluster's own snapshots that are newer than the primary node's disk, which was reverted
+    /// to an earlier state. Only an acceptance clears this.
+    pub forgotten: Option<Sighting>,
+}
+
+/// When a volume's data of one epoch was last backed up, by its primary node's clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskNote {
+    pub epoch: u64,
+    pub at: Timestamp,
+}
+
+/// A snapshot in an [`Inventory`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Noted {
+    pub snapshot: ShortId,
+    pub at: Timestamp,
+    /// The retention policy kept this snapshot when it was last seen. A snapshot without this flag
+    /// may vanish without being reported.
+    pub is_owed: bool,
+}
+
+/// Some snapshots of one kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sighting {
+    pub count: u32,
+    pub newest: ShortId,
+    pub newest_at: Timestamp,
+}
+
+/// The eight digits by which restic names a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ShortId(u32);
+
+/// Why a snapshot may not have the real data, as its maker has written into it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Caveat {
+    /// The cluster was restored at this time, and had not been told that it is the real one.
+    Restored(Timestamp),
+    /// The repository had snapshots that the cluster did not remember, or [`Hold::Moved`] applied.
+    Disputed,
+}
+
+/// Why the leader lets no backup be removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Hold {
+    /// The cluster was restored at this time, and has not been told that it is the real one.
+    Restored(Timestamp),
+    /// The node that has the data exists twice.
+    Cloned,
+    /// The node that has the data has recently changed its address on its own, as a clone would.
+    Moved,
+}
+
+/// Who has made a snapshot with the id of a catalog's volume or cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Maker {
+    ThisCluster,
+    /// Another cluster, which knows that it was restored.
+    Drill,
+    Unknown,
+}
+
+/// What a repository says about a snapshot.
+#[derive(Debug, Clone, Copy)]
+pub struct Seen {
+    pub snapshot: ShortId,
+    pub at: Timestamp,
+    pub backup_id: Option<OperationId>,
+    pub caveat: Option<Caveat>,
+}
+
+impl Catalog {
+    /// Classifies a snapshot. Ids come before times, so that a wrong clock raises no alarm.
+    pub fn maker_of(&self, seen: &Seen) -> Maker {
+        let Inventory { present, missing, unknown, accepted_until, restored_at, .. } =
+            &self.inventory;
+        if present.iter().chain(missing).any(|noted| noted.snapshot == seen.snapshot) {
+            return Maker::ThisCluster;
+        }
+        // A restored cluster repeats the backup that was wanted in its state, with the same id.
+        if matches!(seen.caveat, Some(Caveat::Restored(at)) if Some(at) != *restored_at) {
+            return Maker::Drill;
+        }
+        let was_ordered = seen.backup_id.is_some_and(|id| self.attempts.contains(&id));
+        let is_evidence = unknown.is_some_and(|unknown| unknown.newest == seen.snapshot);
+        let is_accepted = seen.at <= *accepted_until && !is_evidence;
+        if was_ordered || is_accepted { Maker::ThisCluster } else { Maker::Unknown }
+    }
+
+    /// Notes a backup that may leave a snapshot. In a long series of failures, the first and the
+    /// last attempts are the likeliest to have reached the repository, so a full list drops its
+    /// middle entry.
+    pub fn note_attempt(&mut self, id: OperationId) {
+        if self.attempts.len() >= ATTEMPTS_MAX {
+            self.attempts.remove(ATTEMPTS_MAX / 2);
+        }
+        self.attempts.push(id);
+    }
+
+    /// Accepts all snapshots up to `until` as the cluster's own. Snapshots that are gone by now no
+    /// longer count as missing.
+    pub fn accept(&mut self, until: Timestamp) {
+        self.start_over(until);
+        self.inventory.unknown.take_if(|unknown| unknown.newest_at <= until);
+        if self.inventory.forgotten.is_none_or(|forgotten| forgotten.newest_at <= until) {
+            self.inventory.forgotten = None;
+            self.inventory.disk_note = None;
+        }
+    }
+
+    /// Prepares for a repository that may have any of the backups up to `now`, or none. Unknown
+    /// snapshots stay unknown if they are found again.
+    pub fn start_over(&mut self, now: Timestamp) {
+        let inventory = &mut self.inventory;
+        inventory.revision += 1;
+        inventory.accepted_until = inventory.accepted_until.max(now);
+        inventory.missing.clear();
+        inventory.present.iter_mut().for_each(|noted| noted.is_owed = false);
+    }
+
+    /// Takes what a backup has `found`, if it could read the repository.
+    pub(super) fn after_backup(&mut self, found: Option<Inventory>) {
+        if let Some(found) = found.filter(|found| found.revision == self.inventory.revision) {
+            self.inventory = found;
+            self.attempts.drain(..self.attempts.len().saturating_sub(LATE_ATTEMPTS_MAX));
+        }
+        self.inventory.revision += 1;
+    }
+
+    /// Takes what a check has `found`. If a backup has ended meanwhile, only the snapshots that the
+    /// check found missing count.
+    pub(super) fn after_check(&mut self, mut found: Inventory) {
+        let own = &mut self.inventory;
+        if found.revision == own.revision {
+            *own = found;
+        } else if own.missing.is_empty() {
+            found.missing.retain(|noted| own.present.contains(noted));
+            own.present.retain(|noted| !found.missing.contains(noted));
+            own.missing = found.missing;
+        }
+    }
+
+    /// Notes a snapshot that a node has reported, unless a comparison has.
+    pub(super) fn note(&mut self, snapshot: &str, at: Timestamp) {
+        let Inventory { present, accepted_until, .. } = &mut self.inventory;
+        let is_new = |id: &ShortId| present.iter().all(|noted| noted.snapshot != *id);
+        let Some(snapshot) = ShortId::of(snapshot).filter(is_new) else { return };
+        if present.len() >= NOTED_MAX {
+            *accepted_until = present.remove(0).at.max(*accepted_until);
+        }
+        present.push(Noted { snapshot, at, is_owed: true });
+    }
+}
+
+impl Inventory {
+    /// The snapshots that may have newer data than the volume or the cluster itself.
+    pub fn unremembered(&self) -> Option<Sighting> {
+        self.unknown.into_iter().chain(self.forgotten).max_by_key(|found| found.newest_at)
+    }
+
+    /// The missing snapshots, if there are any.
+    pub fn loss(&self) -> Option<Sighting> {
+        Sighting::of(self.missing.iter().map(|noted| (noted.at, noted.snapshot)))
+    }
+}
+
+impl Sighting {
+    /// Sums snapshots up. `None`: there are none.
+    pub fn of(snapshots: impl Iterator<Item = (Timestamp, ShortId)>) -> Option<Self> {
+        let all: Vec<_> = snapshots.collect();
+        let (newest_at, newest) = *all.iter().max()?;
+        Some(Self { count: all.len().try_into().unwrap_or(u32::MAX), newest, newest_at })
+    }
+}
+
+impl fmt::Display for Sighting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let newest = self.newest;
+        let time = self.newest_at.format("%F %T UTC");
+        match self.count {
+            1 => write!(f, "1 backup ({newest} of {time})"),
+            count => write!(f, "{count} backups (the newest is {newest} of {time})"),
+        }
+    }
+}
+
+impl ShortId {
+    /// Shortens the id of a snapshot. `None`: it is no such id.
+    pub fn of(snapshot: &str) -> Option<Self> {
+        u32::from_str_radix(snapshot.get(..8)?, 16).ok().map(Self)
+    }
+}
+
+impl fmt::Display for ShortId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:08x}", self.0)
+    }
+}
+
+impl Caveat {
+    /// Completes "the backup is …".
+    pub const fn describe(self) -> &'static str {
+        match self {
+            Self::Restored(_) => "from a restored cluster that may have been a drill",
+            Self::Disputed => "from a server that may have been reverted to a snapshot or cloned",
+        }
+    }
+}

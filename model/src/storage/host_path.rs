@@ -1,0 +1,205 @@
+//! Host paths that tasks bind-mount: what a spec says about them, and which nodes have their data.
+//!
+//! See docs/reference/bind-mounts.md.
+
+use crate::primitives::id::HostPathId;
+use crate::rpc::query::NodeQuery;
+use crate::rpc::{Method, RpcError};
+use crate::{Meta, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+/// A node that lacks these paths gives the task the socket of its own daemon.
+pub const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
+
+/// Paths that belong to the system, although an application may keep data in a directory below
+/// them.
+const SYSTEM_PATHS: &str = "/ /etc /run /tmp /usr /var /var/log /var/run /var/tmp /var/lib/docker \
+    /var/lib/docker/volumes /etc/group /etc/hostname /etc/hosts /etc/localtime /etc/machine-id \
+    /etc/os-release /etc/passwd /etc/resolv.conf /etc/timezone /run/xtables.lock";
+
+/// Paths that belong to the system together with everything below them.
+const SYSTEM_TREES: &str = "/bin /boot /dev /lib /lib64 /proc /sbin /sys /etc/ssl/certs /run/dbus \
+    /run/log /run/systemd /run/udev /tmp/.X11-unix /usr/bin /usr/lib /usr/local/bin /usr/sbin \
+    /usr/share/ca-certificates /usr/share/fonts /usr/share/zoneinfo /var/lib/docker/containers \
+    /var/log/journal /var/run/dbus";
+
+/// How a bind restricts the nodes of its task. A bind without a rule has Swarm's meaning.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BindRule {
+    pub data: BindData,
+    /// The first deployment of the service makes the source, if no node has it.
+    pub is_made_once: bool,
+    /// The user has said that the data is for sharing.
+    pub has_many_writers: bool,
+}
+
+/// What the source of a bind holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BindData {
+    /// No data of this service.
+    None,
+    /// One set of data, on one node.
+    One,
+    /// A set of data for each replica, on the node of that replica.
+    Each,
+    /// The same data on every node that has the path.
+    Shared,
+}
+
+/// A bind of a task, with its rule.
+#[derive(Debug, Clone, Copy)]
+pub struct HostBind<'a> {
+    pub source: &'a str,
+    pub target: &'a str,
+    pub is_writable: bool,
+    /// The node makes or replaces a missing source automatically.
+    pub is_provided: bool,
+    pub rule: Option<BindRule>,
+}
+
+/// What the managers know of one path. It outlives the services and the nodes that it names.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostPath {
+    pub id: HostPathId,
+    pub meta: Meta,
+    pub path: String,
+    /// What each node last reported to have at the path. A report can keep tasks away from a node,
+    /// but never makes the node an owner of the path.
+    pub found: BTreeMap<NodeId, PathKind>,
+    pub holders: BTreeSet<PathHolder>,
+}
+
+/// A node on which the path has data.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PathHolder {
+    pub node_id: NodeId,
+    /// The name of the service whose task was sent there. `None`: an admin has named the node.
+    pub service: Option<String>,
+    /// The slot of the task that was sent to the node. Replicas that have one set of data are
+    /// recorded as slot 1.
+    pub slot: u64,
+}
+
+/// What a node has at a path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PathKind {
+    Missing,
+    /// A directory or a regular file.
+    Files,
+    /// A socket, a device or a pipe.
+    Special,
+}
+
+/// A node's answer about one path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PathReport {
+    pub kind: PathKind,
+    /// The inode of the file or directory, and the nanoseconds of its last change. `None` if the
+    /// file or directory is empty. Two nodes that give the same numbers see the same files.
+    pub content: Option<(u64, i64)>,
+}
+
+/// Asks a node what it has at these absolute paths. A path that it can't look at has no answer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InspectPaths {
+    pub paths: BTreeSet<String>,
+    /// The node first makes a directory at each path that is missing.
+    pub makes_missing: bool,
+}
+
+impl HostBind<'_> {
+    /// What the source holds, according to the bind's rule.
+    pub fn data(&self) -> Option<BindData> {
+        self.rule.map(|rule| rule.data)
+    }
+
+    /// Whether a replica stays on the node on which it first gets this bind.
+    pub fn pins(&self) -> bool {
+        self.data() == Some(BindData::One)
+            || (self.data() == Some(BindData::Each) && self.is_writable)
+    }
+
+    /// Whether the managers keep a [`HostPath`] for the source.
+    pub fn is_tracked(&self) -> bool {
+        self.rule.is_some() && !self.source.contains("{{") && (self.pins() || !self.is_provided)
+    }
+}
+
+impl HostPath {
+    /// Whether this record is about `path`, however that is spelled.
+    pub fn is_at(&self, path: &str) -> bool {
+        Path::new(&self.path) == Path::new(path)
+    }
+
+    /// The owner (`holder`) to add when this slot of a service gets `bind` on the node, if any.
+    pub fn new_holder(
+        &self,
+        bind: HostBind<'_>,
+        (service, slot): (&str, u64),
+        node_id: NodeId,
+    ) -> Option<PathHolder> {
+        if slot == 0 || !bind.pins() || self.found.get(&node_id) == Some(&PathKind::Special) {
+            return None;
+        }
+        let is_one = bind.data() == Some(BindData::One);
+        let mut own = self.holders.iter().filter(|it| it.service.as_deref() == Some(service));
+        let is_known = own.any(|holder| is_one || holder.slot == slot);
+        let slot = if is_one { 1 } else { slot };
+        (!is_known).then(|| PathHolder { node_id, service: Some(service.to_owned()), slot })
+    }
+}
+
+impl NodeQuery for InspectPaths {
+    const METHOD: Method = Method::InspectPaths;
+    type Request = Self;
+    type Frame = BTreeMap<String, PathReport>;
+    type Answer = BTreeMap<String, PathReport>;
+
+    fn deadline(&self) -> Duration {
+        Duration::from_secs(4)
+    }
+
+    fn asks_down_node(&self) -> bool {
+        false
+    }
+
+    fn request(&self) -> Self {
+        self.clone()
+    }
+
+    fn check(&self, mut reports: Self::Frame) -> Result<Self::Answer, RpcError> {
+        reports.retain(|path, _| self.paths.contains(path));
+        Ok(reports)
+    }
+}
+
+/// Whether the paths are the same, or one is below the other.
+pub fn overlap(one: &str, other: &str) -> bool {
+    Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
+}
+
+/// Whether the name shows a socket, a device or a part of the node's system, which is no data.
+pub fn is_of_system(source: &str) -> bool {
+    let path = Path::new(source);
+    path.extension().is_some_and(|ending| ending == "sock" || ending == "socket")
+        || SYSTEM_PATHS.split(' ').any(|system| path == Path::new(system))
+        || SYSTEM_TREES.split(' ').any(|system| path.starts_with(system))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_below_a_path_of_the_system_can_be_data() {
+        for path in ["/", "/etc/localtime", "/dev/dri", "/var/run/docker.sock", "/var/log/"] {
+            assert!(is_of_system(path), "{path}");
+        }
+        for path in ["/etc/letsencrypt", "/var/lib/mysql", "/var/log/shop", "/library", "/tmp/a"] {
+            assert!(!is_of_system(path), "{path}");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Restore tests: a backup is restored into temporary volumes, and the user's command verifies the
+//! data.
+
+use crate::{NodeId, OperationId, Timestamp};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// The default of [`super::policy::BackupPolicy::verify_every`].
+pub const VERIFY_EVERY_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
+
+/// The restore tests of a volume with its present command and repository. All times are by the
+/// leader's clock.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename = "Rehearsals")]
+pub struct RestoreTests {
+    /// When the leader first had both the command and a backup.
+    pub since: Option<Timestamp>,
+    pub running: Option<RestoreTest>,
+    pub last_success: Option<Proof>,
+    /// The last attempt, if it failed.
+    pub last_failure: Option<FailedRehearsal>,
+}
+
+/// A restore test that is due or running.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "Rehearsal")]
+pub struct RestoreTest {
+    pub id: OperationId,
+    pub started_at: Timestamp,
+    /// `None`: the leader has yet to choose.
+    pub node_id: Option<NodeId>,
+    /// The nodes that were asked and could not do it, each with its reason.
+    pub unfit: Vec<(NodeId, String)>,
+}
+
+/// A restore test that has passed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Proof {
+    pub id: OperationId,
+    /// When it ended.
+    pub at: Timestamp,
+    /// The start of the id of restic's snapshot.
+    pub snapshot: String,
+    pub node_id: NodeId,
+    /// The time for the restore and the command together.
+    pub took: Duration,
+}
+
+/// A restore test that has failed, or that no node could do.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedRehearsal {
+    pub id: OperationId,
+    pub at: Timestamp,
+    /// Why the restore test failed. It may quote the command's output.
+    pub reason: String,
+}
+
+/// How a restore test has ended on one node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename = "RehearsalOutcome")]
+pub enum RestoreTestOutcome {
+    /// The command has succeeded on this snapshot of the volume.
+    Passed(String),
+    /// The backup did not come back, or the command has failed on it.
+    Failed(String),
+    /// The node lacks something, such as disk space or access to the repository. That says nothing
+    /// about the backup.
+    Unfit(String),
+}
+
+impl RestoreTest {
+    /// A restore test without a node.
+    pub const fn new(id: OperationId, started_at: Timestamp) -> Self {
+        Self { id, started_at, node_id: None, unfit: Vec::new() }
+    }
+}
+
+impl RestoreTests {
+    /// When a new proof is due. `None`: there is no backup yet.
+    pub fn due(&self, every: Duration) -> Option<Timestamp> {
+        self.last_success.as_ref().map(|proof| proof.at.plus(every)).or(self.since)
+    }
+
+    /// The node that is running the restore test now.
+    pub fn node_id(&self) -> Option<NodeId> {
+        self.running.as_ref()?.node_id
+    }
+}

@@ -1,0 +1,614 @@
+//! Tasks: one unit of a service, bound to one node.
+
+pub mod one_off;
+pub mod priority;
+pub mod proof;
+
+use crate::codec::{Added, Setting};
+use crate::network::Endpoint;
+use crate::route::Host;
+use crate::spec::lifecycle::{AnonymousVolume, Lifecycle, TaskTerms, slot_hostname};
+use crate::spec::{NodeNetwork, OnPartition, PortConfig, Protocol, PublishMode, RestartCondition};
+use crate::task::one_off::OneOff;
+use crate::task::priority::{MemoryKill, Shortage};
+use crate::task::proof::{Proof, ProofTimes};
+use crate::{ContainerId, Meta, NodeId, ServiceId, TaskId, TaskSpec, Timestamp, VolumeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// States of a task in the order in which they are passed. The observed state never goes back.
+///
+/// Desired states are only `Ready`, `Running`, `Shutdown` and `Remove`.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
+pub enum TaskState {
+    /// Made by an orchestrator.
+    #[default]
+    New,
+    /// Resources allocated; waits for a node.
+    Pending,
+    /// Bound to a node by the scheduler.
+    Assigned,
+    /// The agent has accepted the task.
+    Accepted,
+    /// Image and mounts are being made ready.
+    Preparing,
+    /// The task is prepared and could be started.
+    Ready,
+    /// The container is starting.
+    Starting,
+    /// The container runs.
+    Running,
+    /// Exited on its own, successfully.
+    Complete,
+    /// The task ended because it was asked to.
+    Shutdown,
+    /// Exited on its own, with an error.
+    Failed,
+    /// The task never started, because its node could not create it.
+    Rejected,
+    /// Desired only: stop, then delete the record.
+    Remove,
+    /// The task's node has been unreachable for so long that the task's outcome will never be
+    /// known.
+    Orphaned,
+}
+
+impl TaskState {
+    /// All states in order.
+    pub const ALL: [Self; 14] = [
+        Self::New,
+        Self::Pending,
+        Self::Assigned,
+        Self::Accepted,
+        Self::Preparing,
+        Self::Ready,
+        Self::Starting,
+        Self::Running,
+        Self::Complete,
+        Self::Shutdown,
+        Self::Failed,
+        Self::Rejected,
+        Self::Remove,
+        Self::Orphaned,
+    ];
+
+    /// The word in Docker's API.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::New => "new",
+            Self::Pending => "pending",
+            Self::Assigned => "assigned",
+            Self::Accepted => "accepted",
+            Self::Preparing => "preparing",
+            Self::Ready => "ready",
+            Self::Starting => "starting",
+            Self::Running => "running",
+            Self::Complete => "complete",
+            Self::Shutdown => "shutdown",
+            Self::Failed => "failed",
+            Self::Rejected => "rejected",
+            Self::Remove => "remove",
+            Self::Orphaned => "orphaned",
+        }
+    }
+
+    /// Nothing runs any more, for good.
+    pub const fn is_terminal(self) -> bool {
+        match self {
+            Self::New
+            | Self::Pending
+            | Self::Assigned
+            | Self::Accepted
+            | Self::Preparing
+            | Self::Ready
+            | Self::Starting
+            | Self::Running => false,
+            Self::Complete
+            | Self::Shutdown
+            | Self::Failed
+            | Self::Rejected
+            | Self::Remove
+            | Self::Orphaned => true,
+        }
+    }
+}
+
+impl std::fmt::Display for TaskState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.pad(self.as_str())
+    }
+}
+
+/// A record of how one of a task's containers ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExitRecord {
+    /// The container that ended.
+    pub container_id: Option<ContainerId>,
+    pub at: Timestamp,
+    /// Exit code; 128 + n for signal n.
+    pub exit_code: i32,
+    /// Why, when more is known than the code: `out of memory`, `unhealthy`, a start error.
+    pub reason: String,
+    pub cause: ExitCause,
+}
+
+/// What ended a container of a task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum ExitCause {
+    /// Only the exit code and the reason are known.
+    #[default]
+    Unknown,
+    /// The program exited, or died of a signal.
+    Program,
+    /// The kernel killed the container for lack of memory.
+    OutOfMemory,
+    /// The node found the container unhealthy or could not start it. [`ExitRecord::reason`] says
+    /// which.
+    Faulty,
+    /// The container was fenced, or its daemon or machine went down. The program is not to blame.
+    Interrupted,
+}
+
+/// The [`ExitRecord::reason`] of a container that its node has stopped to save the disk. Managers
+/// read it, so its words must never change.
+pub const FILLED_DISK: &str =
+    "stopped because it was filling the disk of its node, whose last room is kept for data";
+
+impl ExitRecord {
+    /// The exit reason of a container that has failed its health check. Managers read this text, so
+    /// it must never change.
+    pub const UNHEALTHY: &str = "unhealthy";
+    /// The prefix of the exit reason of a container that has failed its liveness probe. Managers
+    /// read this text, so it must never change.
+    pub const NOT_LIVE: &str = "liveness probe failed: ";
+    /// The prefix of the exit reason of a container that has failed its readiness probe while an
+    /// update watches the task. Managers read this text, so it must never change.
+    pub const LOST_READINESS: &str = "lost readiness during the update: ";
+
+    /// The node stopped the container because it failed a check.
+    pub fn is_unhealthy(&self) -> bool {
+        let beginnings = [Self::UNHEALTHY, Self::NOT_LIVE, Self::LOST_READINESS];
+        self.cause == ExitCause::Faulty && beginnings.iter().any(|it| self.reason.starts_with(it))
+    }
+
+    /// The program finished on its own with exit code 0.
+    pub const fn is_success(&self) -> bool {
+        self.exit_code == 0 && matches!(self.cause, ExitCause::Unknown | ExitCause::Program)
+    }
+
+    /// The container failed, and not because of its node or the cluster.
+    pub const fn is_crash(&self) -> bool {
+        !self.is_success() && !matches!(self.cause, ExitCause::Interrupted)
+    }
+}
+
+/// The container of a task as its node reports it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ContainerStatus {
+    pub container_id: ContainerId,
+    /// Process id on the node; zero when it does not run.
+    pub pid: u32,
+    /// Exit code of the last run.
+    pub exit_code: i32,
+    /// It runs with a volume. Only its node knows of those that the image declares.
+    pub has_volumes: bool,
+}
+
+/// Why a node or a group of nodes can't take a task, in words that the user can act on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refusal {
+    pub filter: RefusalKind,
+    /// The reason in words, such as `insufficient memory on 3 nodes`.
+    pub reason: String,
+    /// The change that would help: `free 200 MiB on node b, or lower --reserve-memory`.
+    pub fix: String,
+    /// How many nodes the filter refused.
+    pub nodes: u32,
+}
+
+impl Refusal {
+    /// Whether its texts may repeat the error of an operation on a volume, and so hold a password.
+    pub fn may_quote(&self) -> bool {
+        self.filter == RefusalKind::Volume
+    }
+}
+
+/// The placement rule behind a [`Refusal`]. It is stored and sent as its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "&str", try_from = "String")]
+pub enum RefusalKind {
+    Ready,
+    Platform,
+    Constraint,
+    Volume,
+    /// The node is not part of the mesh.
+    Network,
+    Resources,
+    HostPort,
+    MaxReplicas,
+    /// A node fits, but a network has no address for the task.
+    Address,
+    /// The node is nearly out of disk.
+    Disk,
+    /// A rule of `--near` or `--apart`.
+    Affinity,
+}
+
+impl From<RefusalKind> for &str {
+    fn from(kind: RefusalKind) -> Self {
+        match kind {
+            RefusalKind::Ready => "ready",
+            RefusalKind::Platform => "platform",
+            RefusalKind::Constraint => "constraint",
+            RefusalKind::Volume => "volume",
+            RefusalKind::Network => "network",
+            RefusalKind::Resources => "resources",
+            RefusalKind::HostPort => "host-port",
+            RefusalKind::MaxReplicas => "max-replicas",
+            RefusalKind::Address => "address",
+            RefusalKind::Disk => "disk",
+            RefusalKind::Affinity => "affinity",
+        }
+    }
+}
+
+/// A name is not that of a [`RefusalKind`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{name}` is not a placement rule")]
+pub struct UnknownRefusalKind {
+    name: String,
+}
+
+impl TryFrom<String> for RefusalKind {
+    type Error = UnknownRefusalKind;
+
+    fn try_from(name: String) -> Result<Self, Self::Error> {
+        let all = [
+            Self::Ready,
+            Self::Platform,
+            Self::Constraint,
+            Self::Volume,
+            Self::Network,
+            Self::Resources,
+            Self::HostPort,
+            Self::MaxReplicas,
+            Self::Address,
+            Self::Disk,
+            Self::Affinity,
+        ];
+        let found = all.into_iter().find(|&kind| <&str>::from(kind) == name);
+        found.ok_or(UnknownRefusalKind { name })
+    }
+}
+
+/// The observed state of a task.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct TaskStatus {
+    pub state: TaskState,
+    /// When that state was reached, by the reporter's clock.
+    pub at: Timestamp,
+    /// The current activity: `started`, `pulling image`.
+    pub message: String,
+    /// The last error; empty if there was none.
+    pub err: String,
+    /// In rotation: it runs, and passes its readiness probe or else its health check.
+    pub ready: bool,
+    /// How often the node has restarted the task's container.
+    pub restarts: u32,
+    /// The last exits of the task's containers, newest last, at most [`EXITS_KEPT_MAX`].
+    pub exits: Vec<ExitRecord>,
+    /// The container, once there is one.
+    pub container: Option<ContainerStatus>,
+    /// Host ports in use, with the numbers that were chosen.
+    pub ports: Vec<PortConfig>,
+    /// Why the task has no node. The list is empty once it has one.
+    pub refusals: Vec<Refusal>,
+    /// Bytes of images that its node has received while the task was being prepared. Only its
+    /// growth matters: it tells a slow pull from one that is stuck.
+    pub pulled_bytes: u64,
+    /// The anonymous volumes that the image of its newest container has put inside its named ones,
+    /// at most [`NESTED_VOLUMES_MAX`].
+    #[serde(default, with = "Added::<9, 62>")]
+    pub nested_volumes: Vec<NestedVolume>,
+    /// Its container runs, and only its [`Task::route_ports`] or [`Task::awaited_ports`] keep it
+    /// from being ready.
+    #[serde(default, with = "Added::<9, 223>")]
+    pub awaits_port: bool,
+    /// Those of its [`Task::tcp_targets`] on which its container listens, sorted.
+    #[serde(default, with = "Added::<11, 102>")]
+    pub listening_ports: Vec<u16>,
+    /// The anonymous volumes of its newest container. Only a task with [`Lifecycle::Compose`]
+    /// reports them.
+    #[serde(default, with = "Added::<10, 102>")]
+    pub anonymous_volumes: Vec<AnonymousVolume>,
+    /// The last out-of-memory kill in any of the task's containers.
+    #[serde(default, with = "Added::<10, 400>")]
+    pub memory_kill: Option<MemoryKill>,
+    /// For how long the task has served. Only a task with [`Task::proof_times`] reports it.
+    #[serde(default, with = "Added::<11, 1>")]
+    pub proof: Proof,
+    /// The node has sent SIGKILL, and the container has not ended. Its processes run no code of
+    /// their own any more, but a write that is stuck in the kernel may still complete.
+    #[serde(default, with = "Added::<11, 159>")]
+    pub is_unkillable: bool,
+}
+
+/// Maximum length of [`TaskStatus::nested_volumes`].
+pub const NESTED_VOLUMES_MAX: usize = 8;
+
+/// An anonymous volume that an image declares inside a named volume. What is written there is not
+/// in the named one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NestedVolume {
+    /// The absolute path in the container.
+    pub target: String,
+    /// Its name on the node: hexadecimal digits.
+    pub name: String,
+}
+
+impl TaskStatus {
+    /// The message of a task that has left the rotation after its monitor window. Managers read
+    /// this text, so it must never change.
+    pub const UNREADY: &str = "not ready";
+    /// The message of a task that is back in the rotation after it had left. Managers read this
+    /// text, so it must never change.
+    pub const READY_AGAIN: &str = "ready again";
+    /// The message of a task that can't start before a manager has sent its files. This text must
+    /// never change.
+    pub const AWAITING_FILES: &str = "waiting for its secrets and configs";
+    /// The prefix of the error of a task that runs and does not serve. This text must never change.
+    pub const UNREADY_BECAUSE: &str = "not ready: ";
+
+    /// Whether the task has neither crashed nor left the rotation. Such a task that is not ready is
+    /// still starting.
+    pub fn has_had_no_fault(&self) -> bool {
+        !self.has_flapped() && !self.exits.iter().any(ExitRecord::is_crash)
+    }
+
+    /// Whether the task does not serve, and the last [`EXITS_KEPT_MAX`] of its containers have all
+    /// crashed.
+    pub fn only_crashes(&self) -> bool {
+        !self.ready && self.exits.iter().filter(|exit| exit.is_crash()).count() == EXITS_KEPT_MAX
+    }
+
+    /// Whether the container has left the rotation before. If so, its monitor window is over,
+    /// however new the status.
+    pub fn has_flapped(&self) -> bool {
+        self.message == Self::UNREADY || self.message == Self::READY_AGAIN
+    }
+}
+
+/// Maximum number of exits that a status carries. The node keeps as many ended containers of a
+/// task, for their logs.
+pub const EXITS_KEPT_MAX: usize = 5;
+
+/// A volume that a task mounts on its node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeAttachment {
+    pub volume_id: VolumeId,
+    /// The volume's name on the node.
+    pub name: String,
+    /// Whether the volume has existed before. If so, and the node does not find it, the task is
+    /// rejected.
+    pub must_exist: bool,
+    /// The volume's epoch when the task was assigned, if there has been an earlier one.
+    #[serde(default, with = "Added::<10, 302>")]
+    pub epoch: Option<u64>,
+}
+
+impl VolumeAttachment {
+    /// Whether data with this generation marker had been replaced before the task was assigned. A
+    /// disk that was reverted to a snapshot may have such data under the volume's name.
+    pub fn is_replaced(&self, volume_id: VolumeId, epoch: u64) -> bool {
+        volume_id == self.volume_id && Some(epoch) < self.epoch
+    }
+}
+
+/// The TCP ports in its container that a new task must listen on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AwaitedPorts {
+    /// Sorted, and not empty.
+    pub ports: Vec<u16>,
+    /// If this is false, one of the ports is enough.
+    pub needs_all: bool,
+    /// After this time the task is ready without them. `None`: it waits until its update fails.
+    pub limit_ms: Option<u64>,
+}
+
+/// A task.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Task {
+    pub id: TaskId,
+    pub meta: Meta,
+    pub service_id: ServiceId,
+    /// Name of the service when the task was made.
+    pub service_name: String,
+    /// Slot from 1; 0 for a global service.
+    pub slot: u64,
+    /// The task's node, chosen by the scheduler, or by the orchestrator for a global service.
+    pub node_id: Option<NodeId>,
+    /// A copy of the service's task spec at creation; shared between the tasks of one version.
+    pub spec: Arc<TaskSpec>,
+    /// The [`crate::Service::spec_version`] that the task was made from.
+    pub spec_version: u64,
+    /// Ports that it publishes.
+    pub ports: Vec<PortConfig>,
+    /// What the node does with the task when it can't reach the managers.
+    pub on_partition: OnPartition,
+    /// The state that the managers want the task to reach.
+    pub desired: TaskState,
+    pub status: TaskStatus,
+    /// The task's named volumes, filled in when it is assigned to a node.
+    pub volumes: Vec<VolumeAttachment>,
+    /// The task's addresses in networks across hosts, filled in when it is assigned to a node.
+    pub endpoints: Vec<Endpoint>,
+    /// How long an update watches the task once it serves. Until that is over, its first bad end is
+    /// a failure of the update: there is no local repair.
+    pub monitor_ns: Option<u64>,
+    /// The task does not start before this time. The restart policy's delay sets it. An orphaned
+    /// task has [another use](Self::unexpired_fence) for it.
+    pub not_before: Option<Timestamp>,
+    /// Whether the task's service is a job. If so, [`Self::spec_version`] identifies the run.
+    pub of_job: bool,
+    /// Kind and name of its named generic resources, filled in with the node.
+    pub named_resources: Vec<(String, String)>,
+    /// When the task last made progress towards serving for the first time, by the managers' clock.
+    /// Set by the store.
+    pub advanced_at: Option<Timestamp>,
+    /// Its service had routes when the task was made, so it needs an address that proxies can
+    /// reach.
+    pub routed: bool,
+    /// Set if the task runs one command for a client, and is no replica of its service.
+    #[serde(default, with = "Setting::<9, 321>")]
+    pub one_off: Option<OneOff>,
+    /// Each new container of the task is ready only once it takes connections at these TCP ports,
+    /// which are sorted. Unless an update watches the task, one of them is enough.
+    #[serde(default, with = "Added::<9, 224>")]
+    pub route_ports: Vec<u16>,
+    /// The ports that the task must open before it is ready for the first time, because the task
+    /// that it replaces listens on their counterparts.
+    #[serde(default, with = "Added::<11, 103>")]
+    pub awaited_ports: Option<AwaitedPorts>,
+    /// The name under which its HTTP probes ask if the program refuses `localhost`. It is that of a
+    /// route when the task was made, and `None` for a task without such a probe.
+    #[serde(default, with = "Added::<10, 106>")]
+    pub probe_host: Option<Host>,
+    #[serde(default, with = "Added::<10, 103>")]
+    pub terms: TaskTerms,
+    /// The [number of the service's version](crate::service::history::SpecVersion::number) that the
+    /// task was made from. It is 0 if the task was made below feature level 9.
+    #[serde(default, with = "Added::<9, 283>")]
+    pub version: u64,
+    /// Set by the store. Read it with [`Self::stack`].
+    #[serde(default, with = "Added::<9, 631>")]
+    pub stack: crate::RecordedStack,
+    /// Set if the leader waits for the task to prove itself, because it was made during an update
+    /// or for a planned replacement. Its node then reports a [`TaskStatus::proof`].
+    #[serde(default, with = "Added::<11, 2>")]
+    pub proof_times: Option<ProofTimes>,
+    /// No node sends the unwanted task new connections, because its own node was down when it was
+    /// asked to stop or was given up. Set by the store, and never cleared.
+    #[serde(default, with = "Added::<11, 3>")]
+    pub skips_draining: bool,
+    /// The leader has stopped waiting for the task's node, so a replacement may start. Set by
+    /// [`StoreAction::GiveUp`](crate::store::command::StoreAction::GiveUp), and never cleared.
+    #[serde(default, with = "Added::<11, 4>")]
+    pub is_given_up: bool,
+}
+
+impl Task {
+    /// The stack that the task's service belongs to.
+    pub fn stack(&self) -> Option<&str> {
+        self.stack.name(&self.spec.container.labels)
+    }
+
+    /// This running task as its node gets it while the leader holds its stop request back.
+    #[must_use]
+    pub fn as_draining(&self) -> Self {
+        Self { desired: TaskState::Ready, ..self.clone() }
+    }
+
+    /// Whether this is an assignment from [`Self::as_draining`]: the node lets a running container
+    /// go on, but starts none. No stored task is running while it is only wanted ready, unless the
+    /// store was restored from an older backup. An older node keeps the desired state that it had.
+    pub fn is_draining(&self) -> bool {
+        self.desired == TaskState::Ready && self.status.state == TaskState::Running
+    }
+
+    /// The name of its container and in `service ps`: `web.3`, `web.<node id>`, or `web.run` for a
+    /// one-off task.
+    pub fn name(&self) -> String {
+        match (self.slot, self.node_id) {
+            _ if self.one_off.is_some() => format!("{}.run", self.service_name),
+            (0, Some(node_id)) => format!("{}.{node_id}", self.service_name),
+            (slot, _) => format!("{}.{slot}", self.service_name),
+        }
+    }
+
+    /// The host name of its containers. If it is empty, each container gets the engine's default.
+    pub fn hostname(&self) -> String {
+        let own = &self.spec.container.hostname;
+        let is_of_slot = own.is_empty()
+            && self.spec.lifecycle == Lifecycle::Compose
+            && self.spec.node_network != Some(NodeNetwork::Host);
+        match (self.slot, self.node_id) {
+            _ if !is_of_slot => own.clone(),
+            (0, Some(node_id)) => slot_hostname(&self.service_name, &node_id.to_string()),
+            (slot, _) => slot_hostname(&self.service_name, &slot.to_string()),
+        }
+    }
+
+    /// Needs an address in a network across hosts: it names some, has routes, or publishes a port
+    /// on every node.
+    pub fn needs_network(&self) -> bool {
+        !self.spec.networks.is_empty()
+            || self.routed
+            || self.ports.iter().any(|port| port.mode == PublishMode::Ingress)
+    }
+
+    /// The TCP ports that the task publishes on every node.
+    pub fn ingress_tcp_ports(&self) -> impl Iterator<Item = &PortConfig> {
+        let ports = self.ports.iter();
+        ports.filter(|port| port.mode == PublishMode::Ingress && port.protocol == Protocol::Tcp)
+    }
+
+    /// The ports in its container that [`Self::ingress_tcp_ports`] lead to.
+    pub fn tcp_targets(&self) -> BTreeSet<u16> {
+        self.ingress_tcp_ports().map(|port| port.target).collect()
+    }
+
+    /// Its last kill for lack of memory. An older node reports only those that end a container.
+    pub fn memory_kill(&self) -> Option<MemoryKill> {
+        self.status.memory_kill.or_else(|| {
+            let exit =
+                self.status.exits.iter().rfind(|exit| exit.cause == ExitCause::OutOfMemory)?;
+            let shortage = Shortage::by_limit(self.spec.resources.limits.memory_bytes);
+            Some(MemoryKill { at: exit.at, shortage })
+        })
+    }
+
+    /// Set while the task may still run, although it was orphaned by the removal of its node. It is
+    /// the time until the node's fence has expired, counted from when the leader has seen the node
+    /// down or removed. The leader clears it after that time.
+    pub fn unexpired_fence(&self) -> Option<Duration> {
+        let until = self.not_before.filter(|_| self.status.state == TaskState::Orphaned)?;
+        Some(until.since(self.status.at)).filter(|wait| !wait.is_zero())
+    }
+
+    /// Whether the task is a job with `restart: "no"`, such as a migration. Once it may have
+    /// started, nothing starts it again automatically.
+    pub fn runs_at_most_once(&self) -> bool {
+        self.of_job && self.spec.restart.condition == RestartCondition::None
+    }
+
+    /// Whether the task has used up the one attempt that run number `run` of its job has in its
+    /// slot. Its record must stay, even if the task was stopped.
+    pub fn is_spent(&self, run: u64) -> bool {
+        self.runs_at_most_once()
+            && self.spec_version == run
+            && self.desired < TaskState::Remove
+            && self.status.state >= TaskState::Assigned
+    }
+
+    /// Whether the task runs on when the timeout of a drain has passed, because nothing would start
+    /// its work again.
+    pub fn outlasts_drain(&self) -> bool {
+        self.runs_at_most_once() || self.one_off.is_some()
+    }
+
+    /// When a task that serves began to do so, by the managers' clock. For one that has crashed or
+    /// left rotation before, this is the last change of its record.
+    pub fn serving_since(&self) -> Timestamp {
+        let is_first_run = self.status.restarts == 0 && self.status.has_had_no_fault();
+        self.advanced_at.filter(|_| is_first_run).unwrap_or(self.meta.updated_at)
+    }
+
+    /// Whether the task is assigned to a node and not yet known to have ended.
+    pub fn occupies_node(&self) -> bool {
+        self.node_id.is_some() && !self.status.state.is_terminal()
+    }
+}

@@ -1,0 +1,50 @@
+//! One-off tasks, which `svc run` makes: one command with the settings of a service, for as long as
+//! its client stays.
+//!
+//! Such a task is no replica. It has the slot of a replica only so that it finds that replica's
+//! volumes. Its node creates the container, and its client starts it. See
+//! docs/reference/task-access.md.
+
+use serde::{Deserialize, Serialize};
+
+/// What a one-off task has beyond its spec.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct OneOff {
+    /// The user accepts that other tasks write its volumes meanwhile.
+    pub shares_volumes: bool,
+    /// The rows and columns that its terminal starts with.
+    pub terminal_size: Option<(u16, u16)>,
+}
+
+/// How a one-off task differs from the replicas of its service.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct OneOffSpec {
+    /// Replaces the arguments of the service and the command of its image.
+    pub args: Vec<String>,
+    /// Replaces the entrypoint. An empty list removes it.
+    pub entrypoint: Option<Vec<String>>,
+    /// `KEY=value`, taken literally. Each replaces a variable of the service.
+    pub env: Vec<String>,
+    pub user: Option<String>,
+    pub dir: Option<String>,
+    pub open_stdin: bool,
+    pub tty: bool,
+    /// See [`OneOff::terminal_size`].
+    pub terminal_size: Option<(u16, u16)>,
+    pub volumes: VolumeAccess,
+}
+
+/// What a one-off task may do with the named volumes and the writable binds of its service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum VolumeAccess {
+    /// The one-off task is the only writer of the volumes: it does not start while another writer
+    /// runs, and no other writer starts while it runs.
+    #[default]
+    Exclusive,
+    /// The one-off task writes the volumes concurrently with other tasks, unless a volume is set to
+    /// have one writer.
+    Shared,
+    ReadOnly,
+    /// The one-off task does not get the named volumes and writable binds.
+    None,
+}
