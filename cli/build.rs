@@ -1,4 +1,5 @@
-//! Embeds the dashboard, and makes optimised builds smaller. A profile can't hold linker flags.
+//! Embeds the dashboard, and sets linker flags that make optimised builds smaller. They are set
+//! here because a Cargo profile can't contain linker flags.
 //!
 //! `cli/portable` has this script too.
 
@@ -33,19 +34,18 @@ fn main() -> io::Result<()> {
     fs::write(out.join("page_files.rs"), format!("&[{}]", files.concat()))
 }
 
-/// The workspace's directory, seen from that of the package.
+/// Returns the path of the workspace's root, relative to the package's directory.
 fn root() -> &'static Path {
     Path::new(if env!("CARGO_PKG_NAME") == "shoal-portable" { "../.." } else { ".." })
 }
 
-/// A pair of name and content, in Rust, for each file that `cargo xtask web` has built. There may
-/// be none. They are embedded in this crate because no other depends on it, so a new page costs
-/// little more than linking.
+/// Returns Rust source for a (name, content) pair for each file that `cargo xtask web` has built.
+/// There may be no files. They are embedded in this crate because no other crate depends on it, so
+/// a change to the dashboard costs little more than linking.
 fn page_files() -> io::Result<Vec<String>> {
     let dist = root().join("web/dist");
     if !dist.is_dir() {
-        // Cargo takes a missing path for one that has changed, and would build this crate each
-        // time.
+        // Cargo treats a missing path as changed, and would rebuild this crate every time.
         println!("cargo::rerun-if-changed={}", root().join("web").display());
         return Ok(Vec::new());
     }

@@ -30,7 +30,8 @@ extern "C" fn choose(count: c_int, words: *const *const c_char) {
     ALLOCATOR.mimalloc_bytes_max.store(mimalloc_bytes_max(words), Ordering::Relaxed);
 }
 
-/// Must not allocate. A wrong answer costs only time or memory.
+/// Returns the largest block size that mimalloc serves in this process. Must not allocate. A wrong
+/// result costs only time or memory.
 fn mimalloc_bytes_max<'a>(mut words: impl Iterator<Item = &'a [u8]>) -> usize {
     let name = words.next().unwrap_or_default();
     match words.next() {
@@ -69,8 +70,8 @@ impl BySize {
 
 macro_rules! forward {
     ($self:ident, $layout:ident, $method:ident($($argument:ident),*)) => {
-        // SAFETY: the caller keeps the contract of `GlobalAlloc`, so it names a block with the size
-        // that chose its allocator.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc`, so it passes the same size that
+        // selected the block's allocator.
         unsafe {
             match $self.uses_mimalloc($layout.size()) {
                 true => MiMalloc.$method($($argument),*),

@@ -48,8 +48,8 @@ const HEADINGS: [(&str, &str); 8] = [
     ),
 ];
 
-/// Runs the daemon if the command line asks for it. Not inlined, so that its stack is not part of
-/// every shim.
+/// Runs the daemon if the command line asks for it. Not inlined, so that its stack frame does not
+/// add to the memory of every shim process.
 #[inline(never)]
 pub(crate) fn run_if_invoked(page: ServePage) -> Option<std::process::ExitCode> {
     Some(match invoked(std::env::args_os().collect())? {

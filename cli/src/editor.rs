@@ -8,8 +8,8 @@ const MEMORY_BYTES_MAX: u64 = 256 << 20;
 const CPU_SECONDS_MAX: u64 = 10;
 const NOBODY: u32 = 65_534;
 
-/// Runs the editor if the command line asks for it. Not inlined, so that its stack is not part of
-/// every shim.
+/// Runs the editor if the command line asks for it. Not inlined, so that its stack frame does not
+/// add to the memory of every shim process.
 #[inline(never)]
 pub(crate) fn run_if_invoked() -> Option<ExitCode> {
     let mut args = std::env::args_os();

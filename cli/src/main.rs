@@ -39,8 +39,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// The quick build unwinds, because it shares its crates with the tests. A panic must still end the
-/// whole process, as in the optimised builds, and not only one of its tasks.
+/// Makes a panic abort the whole process, as in the optimised builds, instead of ending only one
+/// task. The quick build uses unwinding, because it shares its crates with the tests.
 fn abort_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -49,8 +49,8 @@ fn abort_on_panic() {
     }));
 }
 
-/// The bundle when this is a shim as the daemon starts it. There is one per container: it takes
-/// neither the time nor the memory of parsing all commands.
+/// Returns the bundle path if the daemon started this process as a shim. There is one shim per
+/// container, so shims avoid the time and memory cost of the full command-line parser.
 fn shim_bundle(mut args: impl Iterator<Item = OsString>) -> Option<PathBuf> {
     let mode = args.nth(1)?;
     let flag = args.next()?;

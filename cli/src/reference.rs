@@ -128,7 +128,8 @@ fn aliases(arg: &Arg) -> String {
     shorts.chain(longs.iter().map(|name| format!(", --{name}"))).collect()
 }
 
-/// Keeps Markdown from taking a help text for a table's border, a tag, a link or emphasis.
+/// Escapes a help text, so that Markdown does not interpret it as a table border, a tag, a link or
+/// emphasis.
 fn escaped(text: &str) -> String {
     let mut escaped = String::new();
     let mut in_code = false;

@@ -1,5 +1,5 @@
-//! What the leader has concluded from the requests of routes. `loops::analysis` writes it, and it
-//! lives in memory only.
+//! The leader's conclusions from the requests to routes. `loops::analysis` writes them, and they
+//! are kept only in memory.
 
 use shoal_model::ServiceId;
 use shoal_model::route::traffic_poll::Score;
@@ -11,12 +11,13 @@ use tokio::sync::watch;
 #[derive(Debug, Clone, Default)]
 pub struct AnalysisResults {
     pub(crate) outcomes: watch::Sender<ReleaseResults>,
-    /// The numbers so far of each release that is surveyed.
+    /// The request counts so far for each release that is being analysed.
     pub(crate) scores: watch::Sender<BTreeMap<ServiceId, Score>>,
     pub(crate) alarms: watch::Sender<Alarms>,
 }
 
-/// Tells a loop for which services a conclusion has changed. The default one never learns of any.
+/// Notifies a loop of the services whose conclusion has changed. The default subscription never
+/// reports a change.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Subscription<T> {
     receiver: Option<watch::Receiver<T>>,
@@ -24,7 +25,7 @@ pub(crate) struct Subscription<T> {
 }
 
 impl AnalysisResults {
-    /// Wakes only those whose part has changed.
+    /// Wakes only the subscribers whose part has changed.
     pub(crate) fn publish(
         &self,
         outcomes: ReleaseResults,
@@ -56,13 +57,13 @@ impl<T: Clone + Default + PartialEq> Subscription<T> {
         std::future::pending().await
     }
 
-    /// Takes the newest value. Returns the one before, if that differs.
+    /// Loads the newest value. Returns the previous value, if it differs.
     pub(crate) fn refresh(&mut self) -> Option<T> {
         let newest = self.receiver.as_mut()?.borrow_and_update();
         (*newest != self.seen).then(|| std::mem::replace(&mut self.seen, T::clone(&newest)))
     }
 
-    /// The value that was taken last. `None` if nobody publishes any.
+    /// Returns the value that was loaded last. `None` if there is no publisher.
     pub(crate) fn seen(&self) -> Option<&T> {
         self.receiver.as_ref().map(|_| &self.seen)
     }

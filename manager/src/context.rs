@@ -30,8 +30,9 @@ use tokio_util::sync::CancellationToken;
 /// How often an allocation of addresses is tried, if other requests keep taking them first.
 const ALLOCATIONS_MAX: u32 = 20;
 
-/// After this wait a write goes on without its turn. Turns only save conflicts, and a slow disk, a
-/// lost quorum or a hostile node must not make requests queue behind each other.
+/// After waiting this long for the lock, a write proceeds without it. The lock only avoids
+/// conflicts, and a slow disk, a lost quorum or a hostile node must not make requests queue behind
+/// each other.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The control API, the loops, the dispatcher, the CA and the role manager each hold a clone.
@@ -47,41 +48,43 @@ pub struct Context {
     pub netfeeds: NetFeeds,
     /// The feeds about volumes. They are served as long as the loops run.
     pub volume_feeds: VolumeFeeds,
-    /// What the requests of routes show. It is kept up as long as the loops run.
+    /// The results of analysing the requests to routes. They are kept up to date while the loops
+    /// run.
     pub analysis_results: AnalysisResults,
     pub lost_images: LostImages,
     /// The condition `quorum_lost`, while this manager has it. All others are in the store:
     /// `State::conditions`.
     pub lost_quorum: watch::Sender<Option<Condition>>,
-    /// Whether any node has had a session with this manager. The clone of an only manager leads
-    /// too, but every node calls the original, even its own, until the daemon takes its place.
+    /// Whether any node has had a session with this manager. A clone of a cluster's only manager
+    /// also becomes leader. But every node, even the clone's own, connects to the original until
+    /// the clone's daemon takes over.
     pub is_reached: watch::Sender<bool>,
     /// What the checks of ingress nodes have found, while this manager leads.
     pub ingress: watch::Sender<IngressFindings>,
-    /// Where the names of the routes lead, while this manager leads.
+    /// What the routes' host names resolve to, while this manager leads.
     pub lookups: watch::Sender<Arc<Lookups>>,
     /// The clients of the DNS and floating IP providers, with their rate limits.
     pub providers: Providers,
     /// `None` in a manager without a host.
     pub registries: Option<Arc<dyn Registries>>,
-    /// The way to ask nodes. `None` in a manager without a host.
+    /// The client for queries to nodes. `None` in a manager without a host.
     pub nodes: Option<Nodes>,
     /// What this manager has measured of the memory of nodes and services.
     pub gauge: Gauge,
-    /// How much each node may still make this manager write.
+    /// Each node's remaining write budget on this manager.
     pub budgets: Budgets,
-    /// Writes share this lock. One that has lost a conflict takes it alone, so that it does not
-    /// lose for ever.
+    /// Writes normally hold this lock shared. A write that has lost a conflict takes it
+    /// exclusively, so that it does not starve.
     pub turns: Arc<RwLock<()>>,
-    /// Held from the check of a deployer's quota until its write is applied. Otherwise requests
-    /// that arrive together could each take the same quota.
+    /// Held from the check of a deployer's quota until the write is applied. Otherwise concurrent
+    /// requests could each use the same remaining quota.
     pub share_turn: Arc<Mutex<()>>,
     /// Held from the check for a second writer until the write is applied.
     pub writer_turn: Arc<Mutex<()>>,
     /// Set in the copy that executes a user's request. Its proposals carry this author.
     pub author: Option<Arc<Author>>,
-    /// Set in the copy that executes the request of somebody who is no admin. Each of its proposals
-    /// has to pass it.
+    /// Admission control, set in the copy that executes a non-admin's request. Each of its
+    /// proposals must pass it.
     pub gate: Option<Arc<Gate>>,
     /// Ends the background work of the owner.
     pub cancel: CancellationToken,
@@ -123,7 +126,7 @@ impl Context {
         }
     }
 
-    /// A view that holds every write that was acknowledged before the call.
+    /// Returns a view that contains every write that was acknowledged before the call.
     pub(crate) async fn fresh_view(&self) -> Result<Arc<State>, Failure> {
         self.consensus.read_barrier().await?;
         Ok(self.store.view())
@@ -151,7 +154,8 @@ impl Context {
         Ok(self.consensus.propose_as(self.author.clone(), actions).await.map(drop))
     }
 
-    /// Checks what a change on a copy of the store adds up to, before any loop runs on that copy.
+    /// Checks the total footprint of a change on a copy of the store, before any loop runs on that
+    /// copy.
     pub(crate) fn check_footprint(&self, before: &State, after: &State) -> Result<(), Failure> {
         quotas::check(before, after, self.gate.as_deref().map(Gate::access))
     }
@@ -187,9 +191,9 @@ impl Context {
         Ok(outcome?)
     }
 
-    /// As [`Self::propose_decided`], for a request that gives specs to services. Those that may add
-    /// a writer of data take turns, and each decides from the newest view. They write different
-    /// objects, so the store would find no conflict between them.
+    /// Like [`Self::propose_decided`], for a request that sets service specs. Requests that may add
+    /// a writer of data are serialized, and each decides from the newest view. They write different
+    /// objects, so the store would not detect a conflict between them.
     pub(crate) async fn propose_specs<T: Send>(
         &self,
         state: &State,
@@ -201,7 +205,7 @@ impl Context {
         self.propose_decided(newest.as_deref().unwrap_or(state), decide).await
     }
 
-    /// Commits the row of actions in as many entries as it needs, in order.
+    /// Commits the actions in order, in as many log entries as needed.
     pub(crate) async fn propose_chunks(&self, actions: Vec<StoreAction>) -> Result<(), Failure> {
         for chunk in actions.chunks(ACTIONS_PER_COMMAND_MAX) {
             self.propose(chunk.to_vec()).await?;

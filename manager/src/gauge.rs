@@ -1,8 +1,9 @@
-//! Asks the nodes about their memory, for the decisions of [`shoal_rules::task::capacity`]. It
-//! stores nothing.
+//! Queries the nodes' memory usage for the decisions of [`shoal_rules::task::capacity`]. Nothing is
+//! persisted.
 //!
-//! The leader asks just before it decides. Every manager also asks from time to time, because a
-//! node that has died can't say what its tasks need, and it may have been the leader.
+//! The leader queries the nodes just before it decides. Every manager also polls them from time to
+//! time, because a dead node can't report what its tasks need, and that node may have been the
+//! leader.
 
 use crate::poller::{self, Pause, Poller, QUERIES_AT_ONCE_MAX};
 use futures_util::FutureExt as _;
@@ -20,13 +21,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// A decision takes a reading of this age for the present one.
+/// A reading up to this old counts as current.
 const FRESH_FOR: Duration = Duration::from_secs(1);
 
-/// How long a decision waits for a node. It then goes by that node's last reading.
+/// How long a decision waits for a node's reading. After that it uses the node's last reading.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// No decision waits for a node that has failed to answer within this time.
+/// After a node has failed to respond, no decision waits for it for this long.
 const SILENT_FOR: Duration = Duration::from_secs(10);
 
 /// The pause before the first round of readings after a new task. The pauses in `NEXT_PAUSES_S`
@@ -38,7 +39,7 @@ const NEXT_PAUSES_S: [u64; 3] = [4, 10, 20];
 /// to idle nodes are closed for most of the time.
 const IDLE_PAUSE: Duration = Duration::from_secs(600);
 
-/// This manager's readings. Clones share them. The default one asks nobody.
+/// This manager's readings. Clones share them. The default gauge queries no nodes.
 #[derive(Clone, Default)]
 pub struct Gauge {
     nodes: Option<Nodes>,
@@ -50,7 +51,7 @@ pub struct Gauge {
 #[derive(Default)]
 struct Known {
     readings: Arc<Readings>,
-    /// From when a decision asks each node again.
+    /// When each node's reading expires, so that a decision queries the node again.
     due_at: BTreeMap<NodeId, Instant>,
 }
 

@@ -1,4 +1,5 @@
-//! Asks the nodes about the paths that tasks bind, and stores their answers for the scheduler.
+//! Queries the nodes about the host paths that tasks bind-mount, and stores the results for the
+//! scheduler.
 
 use crate::context::Context;
 use crate::poller::{self, Pause, Poller};
@@ -17,7 +18,7 @@ use std::time::Duration;
 /// The shortest pause between two rounds, which is also the pause while a task waits.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 
-/// How often a node is asked for a path that it lacks, while no task waits for that.
+/// How often a node is queried again about a missing path while no task is waiting for that path.
 const IDLE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Polls whenever this manager leads, until it stops.

@@ -1,5 +1,5 @@
-//! Signs a node's certificate: by the services that the cluster names for a root, or else with the
-//! root's key.
+//! Signs a node's certificate: through the external CAs that are configured for a root, or else
+//! with the root's key.
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -13,8 +13,8 @@ use std::time::Duration;
 
 /// How long an external CA has to answer before the next one is asked too.
 const HEAD_START: Duration = Duration::from_millis(500);
-/// No external CA is asked later than this many times `HEAD_START`, so that the last answer comes
-/// within a renewal's five seconds.
+/// Every external CA is queried within this many times `HEAD_START`, so that the last response
+/// arrives within a renewal's five-second timeout.
 const HEAD_STARTS_MAX: u32 = 3;
 
 /// Why there is no certificate.
@@ -67,8 +67,8 @@ impl Issuer<'_> {
         Err(IssueError::External(failures.join("; ")))
     }
 
-    /// Issues a certificate for a manager that recovers. If the root's key is at hand, no external
-    /// service is needed.
+    /// Issues a certificate for a manager during a recovery. If the root's key is available, no
+    /// external CA is needed.
     pub(crate) async fn issue_in_need(
         self,
         subject: &Subject,

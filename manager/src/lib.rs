@@ -35,23 +35,23 @@
 //!   conditions through `analysis_results`, in memory. Only the totals behind a result are stored.
 //! * `loops::slowdown` lengthens the heartbeat period and the timeouts of a large cluster. All code
 //!   therefore takes these times from `State::heartbeats`.
-//! * `host_paths` asks the nodes which of the paths that tasks bind they have.
-//! * `gauge` asks them how much memory they and their tasks have.
-//! * `uploaded_mounts` asks them what tasks have written to uploaded bind mounts.
+//! * `host_paths` asks the nodes which of the tasks' bind mount paths exist there.
+//! * `gauge` asks the nodes about their own and their tasks' memory.
+//! * `uploaded_mounts` asks the nodes what tasks have written to uploaded bind mounts.
 //! * `automation` scales services by their load and follows the tags of images. It asks nodes and
 //!   registries through the `Host` that the daemon supplies, and the decision itself is a pure
 //!   function. A count that the autoscaler sets creates no new version of the service, and a user's
 //!   next spec does not reset it.
-//! * `registries` declares what the leader asks of registries: for that loop, and to confirm the
-//!   images that deployers name.
+//! * `registries` declares the leader's queries to registries: for automatic image updates, and to
+//!   verify the images that deployers specify.
 //!
 //! # Talking to nodes
 //!
 //! * `shoal_rules::cluster::claims` validates and limits everything that a node reports, and
-//!   `write_budget` limits how much each node may make the leader write. Messages are taken apart
-//!   without `..`, so a new field does not compile until it has a rule. A bad part is clipped or
-//!   left out, and the node keeps its session and its tasks.
-//! * `nodes` tells those who ask a node something where it is, which key it has, and whether it is
+//!   `write_budget` limits how much each node may make the leader write. Messages are destructured
+//!   without `..`, so a new field does not compile until it is validated. An invalid part is
+//!   truncated or dropped, and the node keeps its session and its tasks.
+//! * `nodes` gives the code that queries a node that node's address, its key, and whether it is
 //!   down. It needs no quorum.
 //! * `dispatcher` holds the sessions of agents, sends assignments, and detects unreachable nodes.
 //!   It delays the stop of a task while other nodes still send connections to it. It stores nothing
@@ -66,8 +66,9 @@
 //!
 //! # Volumes
 //!
-//! `loops::volume_stream` sends each node its orders about volumes and receives its reports, which
-//! `volume_feeds` holds. `loops::volumes` drives operations, standby copies, backups and failover.
+//! `loops::volume_stream` sends each node its volume instructions and receives its reports, which
+//! are kept in `volume_feeds`. `loops::volumes` drives operations, standby copies, backups and
+//! failover.
 //!
 //! # Certificates and roles
 //!

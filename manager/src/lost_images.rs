@@ -16,7 +16,8 @@ impl LostImages {
         self.0.get_or_init(|| lookup);
     }
 
-    /// An image of which the leader knows too little is not lost.
+    /// Whether the image is lost. If the leader knows too little about an image, it doesn't count
+    /// as lost.
     pub(crate) fn has(&self, state: &State, image: &Reference) -> bool {
         self.0.get().is_some_and(|is_lost| is_lost(state, image))
     }

@@ -12,20 +12,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How often a manager looks whether it has a leader.
+/// How often a manager checks whether it has a leader.
 const PERIOD: Duration = Duration::from_secs(1);
 /// How long the leader may be silent before this manager counts as having none. A leader sends a
 /// heartbeat at least every 400 ms.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// The time without a leader before the other managers are asked, and between two such probes.
 const PROBE_PERIOD: Duration = Duration::from_secs(3);
-/// How long a missing leader is tolerated while a majority answers. An election may be slow, or
-/// this manager may be taking a snapshot in.
+/// How long a missing leader is tolerated while a majority responds. An election may be slow, or
+/// this manager may be installing a Raft snapshot.
 const ELECTION_MAX: Duration = Duration::from_secs(60);
 
 /// The node that leads, if this manager has had a recent message from it.
 pub(crate) fn leader(context: &Context, own: NodeId) -> Option<NodeId> {
-    // A follower that is cut off wins no pre-vote, so Raft lets it keep the leader that it had.
+    // A partitioned follower wins no pre-vote, so in Raft it keeps reporting its last leader.
     let is_recent = context.consensus.leader_silence().is_some_and(|silence| silence < SILENCE_MAX);
     let leadership = context.consensus.leadership().borrow().clone();
     match leadership {

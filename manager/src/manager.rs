@@ -1,9 +1,9 @@
 //! One manager: Raft, store, control API, certificate authority, loops and dispatcher, wired
 //! together.
 //!
-//! [`Manager::start`] founds a cluster, takes a place in one, or goes on where the last process
-//! stopped. The daemon hands every stream of the control port to the [`ManagerHandle`]. Loops run
-//! while this manager leads and end, joined, when it does not.
+//! [`Manager::start`] creates a cluster, joins one, or resumes where the last process stopped. The
+//! daemon passes every stream of the control port to the [`ManagerHandle`]. Loops run while this
+//! manager leads. When it stops leading, they are stopped and joined.
 
 mod bootstrap;
 mod handler;
@@ -71,7 +71,7 @@ const SHUTDOWN_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Settings for starting a manager.
 pub struct ManagerOptions {
-    /// Own directory: log, snapshots, the record of the place in Raft.
+    /// The manager's directory, with the log, the snapshots, and the Raft membership record.
     pub data_dir: PathBuf,
     /// The key that encrypts the Raft files.
     pub key: RaftKey,
@@ -84,7 +84,7 @@ pub struct ManagerOptions {
     pub timing: Timing,
     /// Where Raft runs.
     pub placement: Placement,
-    /// Seam: streams to other nodes.
+    /// Opens streams to other nodes. Tests can replace it.
     pub connector: Arc<dyn Connector>,
     pub disk: Arc<dyn Disk>,
     /// The wall clock, which tests replace.
@@ -93,8 +93,8 @@ pub struct ManagerOptions {
     pub ids: Arc<dyn IdSource>,
     /// Seam: decides election timeouts.
     pub seed: u64,
-    /// Without a host the manager asks no node, has no events, and neither scales services nor
-    /// follows tags.
+    /// Without a host, the manager queries no nodes, emits no events, and does neither autoscaling
+    /// nor automatic image updates.
     pub host: Option<Host>,
 }
 
@@ -103,15 +103,15 @@ pub struct ManagerOptions {
 pub enum Start {
     /// The first manager of a new cluster, with the entries of [`Founding::first`].
     Found(Vec<Vec<StoreAction>>),
-    /// A manager of a cluster that is there: with the place that it has from before, else with one
-    /// that it asks these managers for.
+    /// A manager of an existing cluster. It uses its stored Raft membership, or else asks these
+    /// managers to admit it.
     Join(Vec<ManagerPeer>),
 }
 
 /// Why a manager did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ManagerError {
-    /// The record of the place in Raft can't be used.
+    /// The Raft membership record can't be used.
     #[error(transparent)]
     Record(#[from] RecordError),
     /// There is a cluster in the directory already.
@@ -228,8 +228,8 @@ async fn new_place(
     place::ask(connector, managers, options.advertise, place::PLACE_WAIT_MAX).await
 }
 
-/// The last step before a member serves. Its record is written after its log, so a crash before
-/// that founds no cluster, and a record without a log is damage.
+/// The last step before a member starts serving. The membership record is written after the log. So
+/// a crash before this step creates no cluster, and a record without a log indicates damage.
 async fn take_place(
     options: &ManagerOptions,
     raft: &RaftHandle,
@@ -247,8 +247,8 @@ async fn take_place(
 }
 
 /// Asks the cluster whether it wants this node as a manager, but no longer under the Raft id `own`.
-/// A manager whose log can't be read is demoted and promoted to give it a new log. Both may be over
-/// before it has had a worker's certificate, so it learns of them only by asking.
+/// A manager whose log can't be read is demoted and promoted again to give it a new log. Both steps
+/// may finish before it receives a worker's certificate, so it can learn of them only by asking.
 async fn has_another_place(options: &ManagerOptions, own: RaftNodeId) -> bool {
     let Start::Join(managers) = &options.start else { return false };
     let view = place::look_up(&*options.connector, managers, options.node_id, Duration::ZERO);
@@ -266,7 +266,7 @@ async fn start_raft(
         tracing::info!(heartbeat = ?timing.heartbeat, lease = ?timing.election_max, "Raft uses the cluster's ticks");
     }
     RaftHandle::start(RaftOptions {
-        // Ids are never used twice: neither is a log.
+        // Raft ids are never reused, so a log directory named after one is never reused either.
         data_dir: options.data_dir.join(member::log_dir_name(raft_id)),
         raft_id,
         node_id: options.node_id,
@@ -370,12 +370,13 @@ impl ManagerHandle {
         &self.parts.context.consensus
     }
 
-    /// The way to ask the cluster's nodes. `None` if the manager has no [`Host`].
+    /// Returns the client for queries to the cluster's nodes. `None` if the manager has no
+    /// [`Host`].
     pub fn nodes(&self) -> Option<&Nodes> {
         self.parts.sources.as_ref().map(|sources| &sources.nodes)
     }
 
-    /// How the disk of its Raft log has behaved.
+    /// Returns the disk sync statistics of the Raft log.
     pub fn sync_stats(&self) -> shoal_raft::SyncStats {
         self.parts.raft.sync_stats()
     }
@@ -406,8 +407,8 @@ impl ManagerHandle {
         self.parts.raft.roster().set_listed(managers);
     }
 
-    /// A new certificate for this manager out of its own store: for when its old one has expired
-    /// and no manager can be asked for another one.
+    /// Issues a new certificate for this manager from its own store. Used when its old certificate
+    /// has expired and no other manager can be asked.
     ///
     /// # Errors
     /// The store does not know the key as a manager's, or holds no cluster yet.
@@ -433,8 +434,8 @@ impl ManagerHandle {
         *self.parts.context.is_reached.borrow()
     }
 
-    /// The state after every entry that this manager has, committed or not. It also answers after a
-    /// shutdown.
+    /// Returns the state after every log entry that this manager has, committed or not. It also
+    /// works after a shutdown.
     ///
     /// # Errors
     /// [`RecoveryError::Log`].
@@ -494,10 +495,10 @@ impl ManagerHandle {
         parts.tasks.spawn(async move { handle.membership().announce().await }.boxed());
     }
 
-    /// Returns once the cluster reports a different place in Raft for this node than this manager
-    /// uses: the node was demoted and promoted again while it was away, and its old place is
-    /// unowned. No peer contacts such a manager and its idea of the leader is stale, so it keeps
-    /// asking until it gets one answer.
+    /// Returns once the cluster reports a different Raft id for this node than this manager uses.
+    /// That means that the node was demoted and promoted again while it was away. No peer contacts
+    /// such a manager, and its information about the leader is stale, so it keeps asking until it
+    /// gets a response.
     pub async fn superseded(&self, managers: impl Fn() -> Vec<ManagerPeer>) {
         self.membership().superseded(managers).await;
     }

@@ -1,5 +1,5 @@
-//! Polls the nodes in rounds. A [`Poller`] brings its queries, its pause and what it does with the
-//! responses.
+//! Polls the nodes in rounds. A [`Poller`] defines the queries, the pause between rounds, and how
+//! responses are handled.
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
@@ -18,8 +18,8 @@ pub(crate) enum Pause {
     Fixed(Duration),
     /// Until the next [`beat`] of this period.
     Beat(Duration),
-    /// For `min`, and then for up to `idle` more, unless a [relevant](Poller::is_relevant) change
-    /// has happened since the round began.
+    /// Pause for `min`, and then for up to `idle` more. The second part is skipped or cut short
+    /// once a [relevant](Poller::is_relevant) change has happened since the round began.
     UntilChange { min: Duration, idle: Duration },
 }
 

@@ -1,4 +1,4 @@
-//! What the leader asks of registries, through the node that it runs on.
+//! The leader's queries to image registries, made through its local node.
 
 use async_trait::async_trait;
 use shoal_model::image::digest::Digest;
@@ -13,28 +13,28 @@ pub trait Registries: Send + Sync {
     /// The digest that the tag of `name` has in its registry.
     ///
     /// # Errors
-    /// The registry does not tell.
+    /// The registry does not return the digest.
     async fn tag_digest(&self, name: &Reference, auth: Option<&str>) -> Result<Digest, RpcError>;
 
     /// The platforms of the image that `name` pins, according to its registry.
     ///
     /// # Errors
-    /// The registry does not tell. The code is `NotFound` if it has no such image.
+    /// The registry does not return the platforms. The code is `NotFound` if it has no such image.
     async fn platforms(
         &self,
         name: &Reference,
         auth: Option<&str>,
     ) -> Result<Vec<Platform>, RpcError>;
 
-    /// Confirms that a registry on the internet gives the image that `name` pins to `auth`. Nothing
-    /// that the cluster has counts.
+    /// Confirms that a registry on the internet lets `auth` pull the image that `name` pins. Copies
+    /// of the image in the cluster are ignored.
     ///
     /// # Errors
-    /// It does not, or its address is not public.
+    /// The registry does not serve the image, or the registry's address is not public.
     async fn confirm_public(&self, name: &Reference, auth: Option<&str>) -> Result<(), RpcError>;
 
-    /// Confirms that the digest of `name` is of an image of that repository, in the cluster or in
-    /// any registry.
+    /// Confirms that the digest in `name` belongs to an image of the named repository, either in
+    /// the cluster or in any registry.
     ///
     /// # Errors
     /// Neither has it there.

@@ -6,7 +6,7 @@ use shoal_transport::ca::sha256;
 use std::time::Duration;
 
 const LIFETIME: Duration = Duration::from_secs(600);
-/// A token beyond this number replaces the oldest one.
+/// The maximum number of stored tokens. Adding another one evicts the oldest.
 const TOKENS_MAX: usize = 64;
 
 /// Stores a new token, and forgets those that have expired.
@@ -32,7 +32,7 @@ pub(crate) fn find(cluster: &Cluster, secret: &Redacted<String>) -> Option<Singl
     cluster.single_use_tokens.iter().find(matches).copied()
 }
 
-/// The cluster after a node has joined with `used`.
+/// Returns the cluster object as it is after a node has joined with the token `used`.
 pub(crate) fn after_use(cluster: &Cluster, used: &SingleUseToken) -> Cluster {
     let mut cluster = cluster.clone();
     for token in &mut cluster.single_use_tokens {

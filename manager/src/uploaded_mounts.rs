@@ -15,8 +15,8 @@ use tokio::time::Instant;
 /// The shortest pause between two rounds.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 
-/// The longest time that is added to `PAUSE_MIN`. A node looks at every file of a copy, and most
-/// programs write soon after their start, so the pause grows while no task begins or ends.
+/// The maximum time added to `PAUSE_MIN`. A poll makes a node scan every file of a copy, and most
+/// programs write soon after they start, so the pause grows while no task starts or stops.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
 /// Polls whenever this manager leads, until it stops.
@@ -31,7 +31,7 @@ pub(crate) async fn run(context: Context) {
     runner::while_leading(&context, lead).await;
 }
 
-/// Asks about the copies of one stack, or about all, and brings their records up to date.
+/// Queries the nodes about the copies of one stack, or of all stacks, and updates their records.
 pub(crate) async fn refresh(context: &Context, state: &State, stack: Option<&str>) -> CopyAnswers {
     let Some(nodes) = &context.nodes else { return CopyAnswers::new() };
     let mut asked = Vec::new();
@@ -40,8 +40,8 @@ pub(crate) async fn refresh(context: &Context, state: &State, stack: Option<&str
         asked.push(async move { Some((id, nodes.ask(Some(id), &question).await.ok()?)) }.boxed());
     }
     let answers: CopyAnswers = poller::ask_each(asked).await.into_iter().flatten().collect();
-    // The answers are the leader's own observations, whoever has made it ask, so they are written
-    // without an author and without a check of the user's rights.
+    // The responses are the leader's own observations, no matter who triggered the query. So they
+    // are written without an author and without checking the user's permissions.
     let leader = Context { gate: None, author: None, ..context.clone() };
     let writes = scan::writes(state, &answers, context.clock.now());
     if let Err(failure) = leader.propose_chunks(writes).await {

@@ -1,4 +1,4 @@
-//! The open streams about volumes, one for each node, and what each has last reported.
+//! The open volume streams, one per node, and the latest reports from each.
 
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::volume::found::FoundData;
@@ -25,9 +25,9 @@ struct Shared {
 struct Term {
     cancel: CancellationToken,
     feeds: BTreeMap<NodeId, (Arc<Feed>, Arc<NodeReports>)>,
-    /// The nodes whose reports the loop has not taken yet.
+    /// The nodes whose reports the volume loop has not consumed yet.
     news: BTreeSet<NodeId>,
-    /// What nodes have found on their disks, until the loop takes it.
+    /// The data that nodes have found on their disks, buffered until the volume loop consumes it.
     found: BTreeMap<NodeId, Vec<FoundData>>,
 }
 
@@ -35,7 +35,7 @@ struct Term {
 #[derive(Debug)]
 pub(crate) struct Feed {
     pub(crate) node_id: NodeId,
-    /// The node's orders may have changed.
+    /// Notified when the volume instructions for the node may have changed.
     pub(crate) wake: Notify,
     pub(crate) cancel: CancellationToken,
 }
@@ -45,7 +45,8 @@ impl VolumeFeeds {
         self.0.term.lock()
     }
 
-    /// This manager leads until `cancel`, which ends all streams. `None`: it leads no more.
+    /// Starts a leadership term that lasts until `cancel` fires, which closes all streams. `None`
+    /// means that this manager is no longer the leader.
     pub(crate) fn set_term(&self, cancel: Option<CancellationToken>) {
         *self.term() = cancel.map(|cancel| Term {
             cancel,
@@ -70,8 +71,8 @@ impl VolumeFeeds {
         Some(feed)
     }
 
-    /// Replaces the reports of the feed's node, unless that has a newer feed. `None` closes the
-    /// feed: a node's reports count only while it is connected and can still correct them.
+    /// Replaces the reports of the feed's node, unless the node has a newer feed. `None` closes the
+    /// feed: a node's reports are valid only while it is connected and can still correct them.
     pub(crate) fn report(&self, feed: &Arc<Feed>, reports: Option<Arc<NodeReports>>) {
         let mut guard = self.term();
         let Some(term) = guard.as_mut() else { return };
@@ -100,7 +101,7 @@ impl VolumeFeeds {
         self.term().as_mut().map(|term| std::mem::take(&mut term.found)).unwrap_or_default()
     }
 
-    /// Has the orders of these nodes looked at again.
+    /// Wakes the feeds of these nodes, so that their volume instructions are recomputed.
     pub(crate) fn wake(&self, nodes: &BTreeSet<NodeId>) {
         if let Some(term) = &*self.term() {
             nodes

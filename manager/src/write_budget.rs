@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Bytes that a node may write at once in one `Lane`, after a quiet time.
+/// The burst size: the bytes that a node may write at once in one `Lane` after being idle.
 const WRITE_BURST_BYTES: u64 = 2 << 20;
 
 /// Bytes per second that a node may keep writing in one `Lane`.
@@ -31,8 +31,8 @@ pub(crate) enum Lane {
 }
 
 impl Lane {
-    /// The least that a write costs. A change of a node makes work for the loops and for all other
-    /// nodes.
+    /// The minimum cost of a write. A change to a node object causes work for the control loops and
+    /// for all other nodes.
     const fn bytes_min(self) -> u64 {
         match self {
             Self::Node => 32 << 10,
@@ -50,8 +50,8 @@ pub struct Budgets {
 }
 
 impl Budgets {
-    /// Charges the node for writing `value`. A value of any size passes while something is left,
-    /// and makes a debt.
+    /// Charges the node's budget for writing `value`. A value of any size is admitted as long as
+    /// some budget is left, and may overdraw the budget.
     ///
     /// # Errors
     /// [`ErrorCode::Unavailable`]: nothing is left for now.

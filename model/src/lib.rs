@@ -28,9 +28,9 @@
 //!
 //! # What it never does
 //!
-//! This crate does no I/O, reads no clock and draws no random number: whoever creates an object
-//! passes in the time and the id. It uses no floating-point numbers and no maps in hash order,
-//! because all managers must arrive at the same bytes.
+//! This crate does no I/O, reads no clock and generates no random numbers: the caller that creates
+//! an object passes in the time and the id. It uses no floating-point numbers and no hash-ordered
+//! maps, because all managers must produce identical bytes.
 //!
 //! # Invariants
 //!

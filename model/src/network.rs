@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The option of an attachment with `net.FAMILY.GROUP.IFNAME.KEY=VALUE,…`.
+/// The attachment option for interface sysctls, in the form `net.FAMILY.GROUP.IFNAME.KEY=VALUE,…`.
 pub const ENDPOINT_SYSCTLS: &str = "com.docker.network.endpoint.sysctls";
 
 /// The option of an attachment that names its interface.
@@ -80,12 +80,12 @@ pub struct NetworkSpec {
     pub ipam: Vec<IpamConfig>,
     /// Driver options as the user wrote them, for `network inspect`.
     pub options: Labels,
-    /// Not an overlay: each node creates its own network from this. The stored network has a
-    /// placeholder for its subnets.
+    /// Set if this is not an overlay network: each node creates its own network from this
+    /// definition. The stored network then has a placeholder for its subnets.
     pub local: Option<LocalDefinition>,
 }
 
-/// The label of a node's own network that stands for a network of the cluster. Its value is that
+/// The label on a node-local network that represents a cluster network. Its value is the cluster
 /// network's id.
 pub const CLUSTER_NETWORK_LABEL: &str = "com.docker.swarm.network.id";
 
@@ -112,8 +112,8 @@ impl LocalDriver {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalDefinition {
     pub driver: LocalDriver,
-    /// The name of the network on each node that supplies the subnets and options; empty: this
-    /// definition has them.
+    /// The name of the network on each node that supplies the subnets and options. If empty, this
+    /// definition supplies them.
     pub config_from: String,
     /// The address pools, each with its reserved addresses by name.
     pub pools: Vec<(IpamConfig, BTreeMap<String, IpAddr>)>,
@@ -142,15 +142,16 @@ pub struct IpamConfig {
     pub subnet: IpNet,
     /// The subnet's gateway. With `None`, it is the first address.
     pub gateway: Option<IpAddr>,
-    /// Where addresses are given out from; `None`: the whole subnet.
+    /// The range from which addresses are allocated; `None` means the whole subnet.
     pub ip_range: Option<IpNet>,
 }
 
-/// The subnets of a network as they were given out.
+/// The subnets that were allocated to a network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Subnets {
     pub ipv4: Ipv4Net,
-    /// The address that containers see as their router. No host has it; every host answers for it.
+    /// The address that containers see as their router. It is not assigned to any host, but every
+    /// host answers for it.
     pub gateway: Ipv4Addr,
     /// Where leases and virtual IPs are taken from; within `ipv4`.
     pub range: Ipv4Net,
@@ -169,7 +170,7 @@ impl Subnets {
         }
     }
 
-    /// The IPv6 address of the endpoint that has `ipv4`: the same place within the subnet.
+    /// The IPv6 address of the endpoint that has `ipv4`, at the same offset within the subnet.
     pub fn ipv6_of(&self, ipv4: Ipv4Addr) -> Option<Ipv6Addr> {
         let subnet = self.ipv6?;
         let place = ipv4.to_bits().wrapping_sub(self.ipv4.network().to_bits());
@@ -308,7 +309,8 @@ impl WireGuardBackend {
 /// The addresses of a node within the mesh.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MeshAddress {
-    /// IPv4; its host part is the node's number in marks and hardware addresses.
+    /// The IPv4 address. Its host part serves as the node's number in packet marks and MAC
+    /// addresses.
     pub ipv4: Ipv4Addr,
     pub ipv6: Ipv6Addr,
 }

@@ -69,8 +69,8 @@ pub struct Secret {
     /// Set by the store. Read it with [`Self::stack`].
     #[serde(default, with = "crate::codec::Added::<9, 633>")]
     pub stack: crate::RecordedStack,
-    /// An admin has set the secret up for backups. It stays out of the reach of deployers even if
-    /// they turn those backups off.
+    /// An admin has configured this secret for backups. Deployers can't access it, even if they
+    /// turn those backups off.
     #[serde(default, with = "crate::codec::Added::<11, 168>")]
     pub is_backup_key: bool,
 }
@@ -104,8 +104,8 @@ pub enum UnfitValue {
     TooLarge,
 }
 
-/// The value that a variable gets from a secret's data. Line ends at its end are left out, as
-/// `$(cat FILE)` does, because editors and `echo` add one that is no part of the password.
+/// The environment variable value for a secret's data. Trailing line breaks are removed, as
+/// `$(cat FILE)` does, because editors and `echo` add one that is not part of the password.
 ///
 /// # Errors
 /// No variable can hold the data.
@@ -214,15 +214,16 @@ impl Secret {
         self.stack.name(&self.spec.labels)
     }
 
-    /// The pinned revision, or the next one that is kept. A change in place keeps no older one, so
-    /// it reaches all tasks.
+    /// The pinned revision, or the next newer one that is kept. An in-place change keeps no older
+    /// revision, so all tasks get the new data.
     pub fn revision(&self, pinned: u64) -> &Revision {
         self.older.iter().find(|revision| revision.number >= pinned).unwrap_or(&self.newest)
     }
 }
 
 impl SecretRef {
-    /// The secret with this `name` as a variable. The leader finds its id, and pins its revision.
+    /// A reference that exposes the secret `name` as an environment variable. The leader fills in
+    /// its id, and pins its revision.
     pub const fn variable(variable: String, name: String) -> Self {
         Self {
             kind: SecretKind::Secret,

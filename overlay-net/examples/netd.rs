@@ -1,5 +1,5 @@
-//! The smallest program that can be netd: tests start it where the product starts itself,
-//! `netd netd --run-root DIR`.
+//! A minimal program that can act as netd. Tests start it where the product would start its own
+//! binary: `netd netd --run-root DIR`.
 
 use shoal_overlay_net::netd::{self, NetdArgs};
 use std::process::ExitCode;

@@ -1,10 +1,10 @@
-//! Deletes conntrack entries. NAT decides only once per connection, so entries with an outdated
-//! decision must go.
+//! Deletes conntrack entries. NAT picks a destination only once per connection, so entries with an
+//! outdated destination must be deleted.
 //!
-//! An open TCP connection to a backend that is gone is reset first, because its client may wait for
-//! an answer for ever: the entry is marked as dead, the client is nudged into sending a packet, and
-//! the packet filter answers that with a reset. A backend that was restarted sends the reset
-//! itself.
+//! An open TCP connection to a backend that is gone is reset first, because otherwise its client
+//! may wait for a response forever. The entry is marked as dead, and the client is nudged: it
+//! receives a packet that provokes a reply. The packet filter responds to that reply with a reset.
+//! A backend that was restarted sends the reset itself.
 
 use crate::host_addresses::host_addresses;
 use crate::nft::{Attrs, attributes, request};
@@ -31,7 +31,7 @@ const NLA_F_NESTED: u16 = 0x8000;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
 
-/// How often a client is nudged, since packets get lost.
+/// How many times a client is nudged, since packets can get lost.
 const NUDGES: u32 = 3;
 /// The pause between two nudges of a client. Linux answers only one nudge in half a second.
 const NUDGE_PERIOD: Duration = Duration::from_millis(700);
@@ -83,7 +83,7 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// Whether a tracked connection is one of the stale flows in `what`. `host` holds this machine's
+/// Whether a tracked connection is one of the stale flows in `what`. `host` contains this machine's
 /// addresses.
 fn to_forget(
     what: &StaleFlows,
@@ -107,15 +107,15 @@ fn to_forget(
                 || what.resting.contains(&reply.source)
                 || what.first.as_ref().is_some_and(is_stray)
         }
-        // A UDP flow that began before its virtual IP or published port existed leads nowhere,
-        // so it is forgotten.
+        // A UDP flow that began before its virtual IP or published port existed reaches no backend,
+        // so its entry is deleted.
         UDP => is_to_new_target,
         _ => false,
     }
 }
 
-/// Whether this is an established TCP connection. One that came through the tunnel, and so has a
-/// zone, is left to the node at which it entered.
+/// Whether this is an established TCP connection. A connection that arrived through the tunnel, and
+/// so has a conntrack zone, is handled by the node where it entered the cluster.
 fn is_open(connection: &[u8]) -> bool {
     const INFO_TCP: u16 = 1;
     const STATE: u16 = 1;
@@ -128,7 +128,7 @@ fn nested<'a>(bytes: &'a [u8], path: &[u16]) -> Option<&'a [u8]> {
     path.iter().try_fold(bytes, |outer, kind| Some(attributes(outer).find(|it| it.0 == *kind)?.1))
 }
 
-/// A connection that may lead to the wrong place.
+/// A tracked connection whose destination may be outdated.
 #[derive(Debug)]
 struct Stale {
     family: i32,
@@ -140,9 +140,10 @@ struct Stale {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cure {
     Forget,
-    /// The client gets a reset, and then the connection is forgotten.
+    /// The client is sent a reset, and then the conntrack entry is deleted.
     Reset,
-    /// The client is nudged, and the backend resets the connection unless it knows it.
+    /// The client is nudged into sending a packet. If the backend does not recognize the
+    /// connection, it resets it.
     Verify,
 }
 
@@ -166,7 +167,7 @@ pub(crate) struct Walk {
     pub(crate) direct_udp: BTreeSet<IpAddr>,
 }
 
-/// Forgets the connections that `what` selects. Blocks.
+/// Deletes the conntrack entries that `what` selects. This call blocks.
 pub(crate) fn forget(what: &StaleFlows) -> io::Result<Walk> {
     let (stale, walk) = stale(what)?;
     let (closed, open): (Vec<_>, Vec<_>) =
@@ -229,9 +230,9 @@ fn stale(what: &StaleFlows) -> io::Result<(Vec<Stale>, Walk)> {
         } else {
             continue;
         };
-        // The entry is identified by its reply tuple. Since the walk, the client may have opened a
-        // connection to another backend from the same port, whose original tuple and even id can
-        // equal those of the old one.
+        // The entry is identified by its reply tuple. Since the scan, the client may have opened a
+        // connection to another backend from the same port. That connection's original tuple, and
+        // even its id, can equal those of the old connection.
         let mut attrs = Attrs::default().bytes(TUPLE_REPLY | NLA_F_NESTED, reply);
         if let Some((_, zone)) = part(ZONE) {
             attrs = attrs.bytes(ZONE, zone);

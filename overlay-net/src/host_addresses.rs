@@ -14,7 +14,7 @@ pub(crate) fn host_addresses() -> io::Result<BTreeSet<IpAddr>> {
     Ok(addresses.collect())
 }
 
-/// Whether the machine lacks a route to the world over IPv4. Connecting a UDP socket only chooses
+/// Whether the machine lacks an IPv4 route to the internet. Connecting a UDP socket only selects
 /// the route, and sends nothing.
 pub(crate) fn lacks_ipv4_way_out() -> bool {
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0));

@@ -6,11 +6,11 @@
 pub struct InstanceTag(String);
 
 impl InstanceTag {
-    /// Characters of a tag: with a prefix of two and a suffix of seven it fits `IFNAMSIZ` (15
-    /// characters).
+    /// The length of a tag. Together with a two-character prefix and a seven-character suffix, it
+    /// fits `IFNAMSIZ` (15 characters).
     pub const LEN: usize = 6;
 
-    /// Derives a tag from any text that names the instance for good, such as its data root.
+    /// Derives a tag from any text that permanently identifies the instance, such as its data root.
     pub fn derive(name: &str) -> Self {
         let mut hash = fnv(name.as_bytes());
         let tag = (0..Self::LEN).map(|_| take_digit(&mut hash)).collect();
@@ -44,9 +44,9 @@ impl InstanceTag {
         format!("s{}-br0", self.0)
     }
 
-    /// The name of the host's end of the veth pair for `key`, which is a network and an address.
-    /// The next owner of that address finds a leftover link by this name. Links that are `apart`
-    /// don't reach each other.
+    /// Returns the name of the host's end of the veth pair for `key`, which consists of a network
+    /// and an address. The next owner of that address can find a leftover link by this name. With
+    /// `apart`, the name marks a link that is isolated from the other such links.
     pub fn veth_name(&self, key: &str, apart: bool) -> String {
         let mut hash = fnv(key.as_bytes());
         let mut name = if apart { self.apart_prefix() } else { format!("s{}v", self.0) };
@@ -58,8 +58,8 @@ impl InstanceTag {
         format!("s{}v_", self.0)
     }
 
-    /// Marks the links whose names are chosen by users. The kernel sets it in the step that creates
-    /// a link.
+    /// The link group that marks links with user-chosen names as ours. The kernel sets it
+    /// atomically when it creates a link.
     pub(crate) fn link_group(&self) -> u32 {
         0x5300_0000 | (fnv(self.0.as_bytes()) & 0xff_ffff) as u32
     }

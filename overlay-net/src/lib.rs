@@ -7,14 +7,14 @@
 //!
 //! # Modules
 //!
-//! * `local` has the networks of this machine: bridges ([`local::BridgeSpec`]), the namespaces and
-//!   rules of containers ([`local::ContainerRules`]), NAT and published ports. `local/firewall`
-//!   repeats the input rules of the host's firewall for published ports.
+//! * `local` manages the networks of this machine: bridges ([`local::BridgeSpec`]), the namespaces
+//!   and rules of containers ([`local::ContainerRules`]), NAT and published ports. `local/firewall`
+//!   applies the input rules of the host's firewall to published ports.
 //! * `plan` computes the links, routes, rules, peers and packet filter of the overlay. It is a pure
 //!   function of the cluster's network state, this node, its containers, and the peers that it
 //!   suspects to be down.
 //! * `apply` brings the kernel in line with a plan. The packet filter changes in one transaction.
-//! * `conntrack` ends the tracked connections that lead to the wrong place, and `nudge` makes their
+//! * `conntrack` ends tracked connections whose destination is outdated, and `nudge` makes their
 //!   clients notice.
 //! * `mesh` has the node's WireGuard keys and its device, which is in the kernel or in netd. It
 //!   also handles peers, the rotation of keys, and relays.
@@ -25,15 +25,16 @@
 //!   node sends no traffic.
 //! * `floating` holds the floating IPs that the leader gives to this node, and announces them
 //!   on their links.
-//! * `memory` saves what the daemon has learnt about its peers for the next daemon. The file is
-//!   only a hint.
+//! * `memory` saves what the daemon has learnt about its peers, for use after a restart. The file
+//!   is only a hint.
 //! * `overlay` has the handle that ties these together, and the loop that applies the latest state.
 //!
 //! # What it never does
 //!
 //! This crate never runs `ip`, `nft` or `wg`. Everything goes through netlink, so a bare machine
-//! needs nothing but this binary; only a running firewalld is asked through its own program. It
-//! also allocates no addresses: the caller supplies subnets and addresses.
+//! needs nothing but this binary. The only exception is a running firewalld, which is accessed
+//! through its own command-line tool. The crate also allocates no addresses: the caller supplies
+//! subnets and addresses.
 //!
 //! # Invariants
 //!
@@ -43,9 +44,9 @@
 //! * Applying a plan a second time changes nothing.
 //! * Planning only the services that have changed (`NetState::changed_parts`) gives the same result
 //!   as planning all.
-//! * A change of a service adds no rule and no chain, unless the service publishes a port, is
-//!   sticky or has very many tasks. For each of those the kernel validates the whole table
-//!   (`plan/balance.rs`).
+//! * Changing a service adds no rule and no chain, unless the service publishes a port, is sticky
+//!   or has very many tasks. This matters because the kernel validates the whole table for each
+//!   added rule or chain (`plan/balance.rs`).
 //! * The node of a task checks every packet that another node sends to that task
 //!   (`plan/entrances.rs`). It does not rely on the sender's checks.
 //! * The copy of the host's firewall is written before any table that publishes a port.

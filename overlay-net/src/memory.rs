@@ -1,9 +1,9 @@
-//! What a daemon has learnt about its peers and its lease, kept in the run root for the next
-//! daemon.
+//! Saves what a daemon has learnt about its peers and its lease in the run root, for use after a
+//! restart.
 //!
-//! The kernel and netd still act on it after a restart, so a daemon that started from nothing would
-//! undo it. The file is only a hint: all of it is found out again, and no failure here stops the
-//! overlay.
+//! The kernel and netd keep using this information across a restart, so a daemon that started
+//! without it would undo their configuration. The file is only a hint: all of it is rediscovered,
+//! and no failure here stops the overlay.
 
 use serde::{Deserialize, Serialize};
 use shoal_atomic_file::Durability;
@@ -33,7 +33,7 @@ struct Kept {
     behind: bool,
 }
 
-/// The content of the file. Later forms are appended.
+/// The versioned content of the file. New format versions are appended as variants.
 #[derive(Serialize, Deserialize)]
 enum MemoryFile {
     V1 { owner: (ClusterId, NodeId), learnt: Learnt },
@@ -84,7 +84,7 @@ impl Memory {
         self.0.lock().await.learnt.clone()
     }
 
-    /// Writes the file if `change` makes a difference, or if the last write failed.
+    /// Applies `change`, and writes the file if the content has changed or the last write failed.
     pub(crate) async fn keep(&self, change: impl FnOnce(&mut Learnt)) {
         let mut kept = self.0.lock().await;
         let mut learnt = kept.learnt.clone();

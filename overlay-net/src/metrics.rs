@@ -15,7 +15,7 @@ pub struct Traffic {
     pub bytes: u64,
 }
 
-/// The numbers of a node's networks.
+/// The metrics of a node's networks.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OverlayMetrics {
     /// Version of the network state that is in force.

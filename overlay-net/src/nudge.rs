@@ -1,8 +1,8 @@
 //! Makes the client of a TCP connection send a packet, so that it can be answered with a reset.
 //!
-//! A client accepts a reset only with the exact sequence number that it expects, and nobody but the
-//! dead server knew that. But it answers a stray SYN-ACK with an acknowledgement that names the
-//! number (RFC 5961, section 4). A connection that is alive takes no harm from that.
+//! A client accepts a reset only with the exact sequence number that it expects, and only the dead
+//! server knew that number. But the client responds to a stray SYN-ACK with an acknowledgement that
+//! reveals the number (RFC 5961, section 4). This does no harm to a live connection.
 
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
@@ -13,7 +13,7 @@ const SEGMENT_BYTES: u8 = 20;
 const SYN_ACK: u8 = 0x12;
 const HOPS: u8 = 64;
 
-/// Sends a SYN-ACK in the name of `server`. NAT treats it like any other reply.
+/// Sends a SYN-ACK with `server` as its source. NAT treats it like any other reply.
 pub(crate) fn send(server: SocketAddr, client: SocketAddr) -> io::Result<()> {
     let with_own_header = Protocol::from(libc::IPPROTO_RAW);
     let socket = Socket::new(Domain::for_address(client), Type::RAW, Some(with_own_header))?;

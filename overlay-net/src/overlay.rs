@@ -40,17 +40,17 @@ impl OverlayHandle {
     /// state arrives.
     ///
     /// # Errors
-    /// When there is no WireGuard of the kind that is asked for, or netd does not start.
+    /// Fails if the requested kind of WireGuard is unavailable, or netd does not start.
     pub fn start(options: OverlayOptions) -> BoxFuture<'static, Result<Self, OverlayError>> {
         Box::pin(async move { Ok(Self(Opaque::new(Worker::start(options).await?))) })
     }
 
-    /// Does what [`Self::leave`] does, for a node whose overlay can't start: an earlier daemon's
-    /// links, rules, packet filter and netd are found by `instance` and `run_root` alone. Returns
-    /// whether there were any.
+    /// Cleans up like [`Self::leave`], for a node whose overlay can't start. It finds an earlier
+    /// daemon's links, rules, packet filter and netd using only `instance` and `run_root`. Returns
+    /// whether there was anything to remove.
     ///
     /// # Errors
-    /// The first failure; the rest is removed all the same.
+    /// Returns the first failure. The remaining objects are still removed.
     pub fn remove_leftovers<'a>(
         instance: &'a InstanceTag,
         run_root: &'a Path,
@@ -66,13 +66,14 @@ impl OverlayHandle {
         self.0.mesh_address(node_id)
     }
 
-    /// The state that the kernel has.
+    /// Returns the network state that is currently applied to the kernel.
     pub fn state(&self) -> Arc<NetState> {
         self.0.state()
     }
 
-    /// What the proxy of this node needs of `state`, with the tasks that this node has in rotation
-    /// now. `None`: it is the same as in the last call with this `basis`.
+    /// Returns the part of `state` that this node's proxy needs, with the tasks that this node
+    /// currently has in rotation. Returns `None` if the result is unchanged since the last call
+    /// with this `basis`.
     pub fn ingress(&self, state: &NetState, basis: &mut IngressBasis) -> Option<IngressState> {
         let Some(own) = &state.proxy.own else {
             *basis = IngressBasis::default();
@@ -112,11 +113,12 @@ impl OverlayHandle {
         self.0.mesh.description()
     }
 
-    /// Applies `state` to the kernel and the names, and returns the version in force. When several
-    /// states wait, only the newest is applied, and every caller gets its version.
+    /// Applies `state` to the kernel and to DNS, and returns the applied version. If several states
+    /// are pending, only the newest is applied, and every caller gets its version.
     ///
     /// # Errors
-    /// When a part could not be applied; it is tried again with the next state and after a while.
+    /// Fails if part of the state could not be applied. That part is retried with the next state,
+    /// and after a delay.
     pub async fn apply(&self, state: Arc<NetState>) -> Result<Version, OverlayError> {
         self.0.apply(state).await
     }
@@ -126,19 +128,20 @@ impl OverlayHandle {
         self.0.mesh.confirmed(version).await;
     }
 
-    /// Sets whether the node has a lease with the managers. Without one, services that stop on a
-    /// partition get no new connections to tasks on other nodes. Until the first call the previous
-    /// daemon's value holds, and if there is none, the node counts as leased.
+    /// Sets whether the node has a lease with the managers. Without a lease, this node sends no new
+    /// connections to other nodes' tasks of services that stop on a partition. Until the first
+    /// call, the previous daemon's value applies. If there is no such value, the node counts as
+    /// leased.
     pub async fn lease(&self, live: bool) {
         self.0.lease(live);
     }
 
-    /// Puts a container into its networks; waits up to [`ATTACH_WAIT`] until the state includes
-    /// them.
+    /// Attaches a container to its networks. Waits up to [`ATTACH_WAIT`] for a network state that
+    /// includes those networks.
     ///
     /// # Errors
-    /// When the networks or the leases are not known in time, or the kernel refuses; nothing is
-    /// left then.
+    /// Fails if the networks or the leases don't arrive in time, or the kernel rejects a change.
+    /// Nothing is left behind in that case.
     pub async fn attach(&self, spec: &OverlayAttach) -> Result<OverlayAttached, OverlayError> {
         self.0.attach(spec).await
     }
@@ -148,13 +151,13 @@ impl OverlayHandle {
     /// set of networks.
     ///
     /// # Errors
-    /// When the networks or the leases are not known in time, or the kernel refuses; no new
-    /// interface is left then.
+    /// Fails if the networks or the leases don't arrive in time, or the kernel rejects a change. No
+    /// new interface is left behind in that case.
     pub async fn change(&self, spec: &OverlayAttach) -> Result<OverlayAttached, OverlayError> {
         self.0.change(spec).await
     }
 
-    /// Takes a container out of all its networks; harmless if it is in none.
+    /// Detaches a container from all its networks. Does nothing if it is in none.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -171,11 +174,11 @@ impl OverlayHandle {
         self.0.reconcile(running).await
     }
 
-    /// Makes a new key: peers learn it first, and it is used once [`Self::confirmed`] says that all
-    /// have.
+    /// Generates a new key. It is announced to the peers first, and is used once
+    /// [`Self::confirmed`] reports that all peers have received it.
     ///
     /// # Errors
-    /// When the key can't be kept.
+    /// Fails if the new key can't be saved.
     pub async fn rotate_key(&self) -> Result<(), OverlayError> {
         self.0.mesh.rotate().await.map_err(OverlayError::Mesh)
     }
@@ -193,7 +196,7 @@ impl OverlayHandle {
     /// Removes everything from the kernel, and ends `shoal netd`: the node leaves its cluster.
     ///
     /// # Errors
-    /// The first failure; the rest is removed all the same.
+    /// Returns the first failure. The remaining objects are still removed.
     pub fn leave(&self) -> BoxFuture<'_, Result<(), OverlayError>> {
         Box::pin(async move { self.0.leave().await })
     }

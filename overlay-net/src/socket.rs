@@ -82,7 +82,7 @@ pub(crate) fn bind_socket(
     Ok(fd)
 }
 
-/// An option of a socket that nix does not know.
+/// Sets a numeric socket option that nix does not support.
 pub(crate) fn set_number(
     fd: &impl AsRawFd,
     level: i32,

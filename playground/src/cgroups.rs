@@ -5,14 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How long the kernel may take to let go of a killed process's cgroup.
+/// How long the kernel may take to release a killed process's cgroup.
 const EMPTY_MAX: Duration = Duration::from_secs(5);
 
-/// Thaws `parent` and all below it, so that the processes there that were killed can end.
+/// Thaws the cgroup `parent` and all its descendants, so that killed processes in them can exit.
 ///
-/// With cgroup v1 a frozen process outlives SIGKILL, and its host does too. A container is frozen
-/// while it is paused, and for a moment whenever its volumes are copied together. Cgroup v2 needs
-/// nothing of this.
+/// With cgroup v1, a frozen process survives SIGKILL, and so keeps its host from exiting. A
+/// container is frozen while it is paused, and briefly whenever its volumes are copied together.
+/// Cgroup v2 does not need this step.
 pub(crate) fn thaw_tree(parent: &str) {
     thaw(&Path::new("/sys/fs/cgroup/freezer").join(parent.trim_start_matches('/')));
 }

@@ -13,7 +13,7 @@ pub struct MissingFeature {
 /// Checks for root and for the kernel features that hosts and containers need.
 ///
 /// # Errors
-/// The first that is missing.
+/// Returns the first requirement that is not met.
 pub fn check_machine() -> Result<(), MissingFeature> {
     let missing = |what: &str, way_out| MissingFeature { what: what.to_owned(), way_out };
     if !nix::unistd::geteuid().is_root() {
@@ -33,7 +33,7 @@ pub fn check_machine() -> Result<(), MissingFeature> {
         | CloneFlags::CLONE_NEWNS
         | CloneFlags::CLONE_NEWUTS
         | CloneFlags::CLONE_NEWIPC;
-    // unshare(2) acts on the calling thread, so it is tried on one that ends.
+    // unshare(2) affects the calling thread, so it is tried on a short-lived thread.
     let tried = std::thread::spawn(move || unshare(flags)).join();
     if !matches!(tried, Ok(Ok(()))) {
         return Err(missing(

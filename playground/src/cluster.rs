@@ -36,7 +36,7 @@ impl Cluster {
     /// Makes hosts and starts a daemon on each; none has joined anything yet.
     ///
     /// # Errors
-    /// The first failure; everything created until then is removed.
+    /// Returns the first failure, after removing everything that was already created.
     pub async fn power_on(options: ClusterOptions) -> Result<Self, PlaygroundError> {
         let state = State::create(&options.dir)?;
         let switch = match Switch::create(&options.dir).await {
@@ -89,7 +89,7 @@ impl Cluster {
     /// Makes the first host the first manager and lets the others join.
     ///
     /// # Errors
-    /// The first command that fails.
+    /// Returns the error of the first command that fails.
     pub async fn join_all(&self) -> Result<(), PlaygroundError> {
         let (first, others) = self
             .state
@@ -110,7 +110,7 @@ impl Cluster {
     /// Switches a killed host on again, with its data and its daemon.
     ///
     /// # Errors
-    /// When it does not come up.
+    /// Fails if the host does not come up.
     pub async fn reboot(&mut self, name: &str) -> Result<(), PlaygroundError> {
         let tethered = self.options.tethered;
         let daemon = self.options.daemon.clone();
@@ -136,8 +136,8 @@ impl Cluster {
         self.reboot(name).await
     }
 
-    /// Shuts a host down, and starts it again as a smaller one. What `size` leaves out stays as it
-    /// is.
+    /// Shuts a host down, and restarts it with lower resource limits. Limits that `size` does not
+    /// set are unchanged.
     ///
     /// # Errors
     /// When `size` has a disk and the host has one already, or the host does not come up.
@@ -170,7 +170,7 @@ impl Cluster {
     /// Starts the daemon of a host again.
     ///
     /// # Errors
-    /// When it does not come up.
+    /// Fails if the daemon does not come up.
     pub async fn restart_daemon(&mut self, name: &str) -> Result<(), PlaygroundError> {
         let daemon = self.options.daemon.clone();
         self.state.host_mut(name)?.start_daemon(&daemon).await
@@ -179,7 +179,7 @@ impl Cluster {
     /// The host of that name.
     ///
     /// # Errors
-    /// Names the hosts that there are.
+    /// Fails if there is no such host. The error lists the existing hosts.
     pub fn host(&self, name: &str) -> Result<&Host, PlaygroundError> {
         self.state.host(name)
     }
@@ -187,7 +187,7 @@ impl Cluster {
     /// The host of that name.
     ///
     /// # Errors
-    /// Names the hosts that there are.
+    /// Fails if there is no such host. The error lists the existing hosts.
     pub fn host_mut(&mut self, name: &str) -> Result<&mut Host, PlaygroundError> {
         self.state.host_mut(name)
     }
@@ -195,7 +195,7 @@ impl Cluster {
     /// Ends everything and removes every trace.
     ///
     /// # Errors
-    /// The first failure; everything else is removed all the same.
+    /// Returns the first failure. Everything else is still removed.
     pub async fn remove(mut self) -> Result<(), PlaygroundError> {
         self.state.remove().await
     }

@@ -17,7 +17,7 @@ const REPLICAS_SCALED: usize = 12;
 /// Why the demo did not succeed.
 #[derive(Debug, thiserror::Error)]
 pub enum DemoError {
-    /// The machine can't do it.
+    /// This machine lacks a required feature.
     #[error(transparent)]
     Machine(#[from] crate::MissingFeature),
     /// A step failed.
@@ -74,7 +74,8 @@ struct Row {
 /// are restarted and the cluster stays up.
 ///
 /// # Errors
-/// The first step that failed. Everything is removed then, even with `keep`.
+/// Returns the error of the first step that fails. In that case everything is removed, even with
+/// `keep`.
 pub async fn demo(exe: PathBuf, dir: PathBuf, keep: bool) -> Result<(), DemoError> {
     check_machine()?;
     let mut interrupt = Interrupt::listen();
@@ -91,7 +92,7 @@ pub async fn demo(exe: PathBuf, dir: PathBuf, keep: bool) -> Result<(), DemoErro
         let cluster = Cluster::power_on(options.clone()).await?;
         Ok((cluster, "3 managers, 2 workers, each with its own daemon".to_owned()))
     };
-    // Not cut short by an interrupt: a half-built cluster could not be removed.
+    // This step can't be interrupted, because a half-built cluster could not be removed.
     let powered = progress.step("hosts started", power_on).await;
     if powered.is_err() && interrupt.has_come() {
         return Err(DemoError::Interrupted);
@@ -114,7 +115,7 @@ pub async fn demo(exe: PathBuf, dir: PathBuf, keep: bool) -> Result<(), DemoErro
     outcome.and(removed)
 }
 
-/// SIGINT and SIGTERM, remembered from the call of `listen` on.
+/// Records any SIGINT or SIGTERM that arrives after `listen` is called.
 struct Interrupt(Vec<tokio::signal::unix::Signal>);
 
 impl Interrupt {
@@ -283,8 +284,8 @@ async fn leader(cluster: &Cluster, on: &str) -> Result<Option<String>, Playgroun
     Ok(leads.map(str::to_owned))
 }
 
-/// Kills the leader's host while services are being made through another manager; afterwards every
-/// acknowledged one must be there. Answers a surviving manager.
+/// Kills the leader's host while services are being created through another manager, then verifies
+/// that every acknowledged service exists. Returns a surviving manager.
 async fn kill_leader(cluster: &mut Cluster) -> Result<(String, String), PlaygroundError> {
     const WRITES_BEFORE: usize = 5;
     const WRITES_AFTER: usize = 10;
@@ -327,8 +328,8 @@ async fn kill_leader(cluster: &mut Cluster) -> Result<(String, String), Playgrou
     Ok((survivor.to_owned(), note))
 }
 
-/// One write: a service without replicas. Only success counts as acknowledged, so a refusal is
-/// tried again.
+/// Makes one write, by creating a service without replicas. Only success counts as acknowledged, so
+/// a rejected request is retried.
 async fn write_one(cluster: &Cluster, on: &str, name: &str) -> Result<(), PlaygroundError> {
     let args = ["svc", "create", "-d", "-q", "--name", name, "--replicas", "0", DEMO_IMAGE];
     wait_until_async(&format!("service `{name}` is accepted"), STEP_MAX, async || {

@@ -1,8 +1,8 @@
 //! A host's own disk: ext4 in a sparse file, on a loop device that only that host has mounted.
 //!
-//! A killed host leaves its unsynced writes in this machine's page cache. A file system of its own
-//! can be shut down without writing them, which is what a power cut does. That also reaches the
-//! btrfs images in it: their dirty pages have nowhere to go afterwards.
+//! When a host is killed, its unsynced writes survive in this machine's page cache. A separate file
+//! system can be shut down without writing them, which simulates a power cut. This also affects the
+//! btrfs images on it, whose dirty pages can no longer be written anywhere.
 
 use nix::errno::Errno;
 use nix::sys::stat::major;
@@ -21,8 +21,9 @@ const LOOP_MAJOR: u64 = 7;
 const SHUTDOWN: libc::Ioctl = nix::request_code_read!(b'X', 125, size_of::<u32>());
 const WITHOUT_FLUSH: u32 = 2;
 
-/// Stops the processes of the host with this init, and drops all that they have not synced to its
-/// disk, which is mounted at `data`. The caller kills the host next.
+/// Simulates a power cut. Stops the processes of the host with this init, and discards all their
+/// writes that are not synced to the host's disk, which is mounted at `data`. The caller kills the
+/// host next.
 pub(crate) fn cut_power(init_pid: i32, data: &Path) -> io::Result<()> {
     let root = PathBuf::from(format!("/proc/{init_pid}/root"));
     let disk = File::open(root.join(data.strip_prefix("/").unwrap_or(data)))?;
@@ -39,8 +40,9 @@ pub(crate) fn cut_power(init_pid: i32, data: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends SIGSTOP to every process in `proc`, before the host's disk is shut down. A machine without
-/// power sees no errors of its disk, so the processes must not report any to other machines.
+/// Sends SIGSTOP to every process in `proc`, before the host's disk is shut down. A machine that
+/// loses power never sees disk errors, so the processes must not get to report any to other
+/// machines.
 fn stop_processes(proc: &Path) -> io::Result<()> {
     let entries = fs::read_dir(proc)?.flatten();
     let processes =
@@ -48,7 +50,7 @@ fn stop_processes(proc: &Path) -> io::Result<()> {
     for process in processes.filter_map(|entry| File::open(entry.path()).ok()) {
         let no_details = std::ptr::null::<libc::siginfo_t>();
         // SAFETY: the call takes a process's directory in /proc, and reads no memory. It fails only
-        // if that has ended.
+        // if the process has exited.
         unsafe {
             libc::syscall(
                 libc::SYS_pidfd_send_signal,

@@ -28,14 +28,14 @@ pub struct HostInitArgs {
 /// Arguments for a command in a host.
 #[derive(Debug, Clone)]
 pub struct EnterArgs {
-    /// The host's init, as this machine numbers it.
+    /// The pid of the host's init, as seen from this machine.
     pub init_pid: i32,
     /// Do not wait for the command; print its process id instead.
     pub detach: bool,
     pub command: Vec<OsString>,
 }
 
-/// Becomes a host: prints the process id of its init and returns; the init lives on.
+/// Creates a host, prints the pid of its init process, and returns. The init process keeps running.
 ///
 /// Must be called while the process has one thread.
 pub fn host_init_main(args: &HostInitArgs) -> ExitCode {
@@ -84,8 +84,8 @@ fn run_init(args: &HostInitArgs, mut ready: impl Write) -> ! {
     };
     let sent = ready.write_all(report.as_bytes());
     drop(ready);
-    // The process that started the host reads this process's output to its end, so `silence` must
-    // let go of that output.
+    // The process that started the host reads this process's output until EOF, so `silence` must
+    // close that output.
     if prepared.is_err() || sent.is_err() || silence().is_err() {
         std::process::exit(1);
     }
@@ -96,7 +96,7 @@ fn run_init(args: &HostInitArgs, mut ready: impl Write) -> ! {
     }
 }
 
-/// Lets go of the standard output and error that came from outside of the host.
+/// Closes the standard output and error that were inherited from outside the host.
 fn silence() -> io::Result<()> {
     let null = File::options().write(true).open("/dev/null")?;
     nix::unistd::dup2_stdout(&null)?;
@@ -164,7 +164,8 @@ fn reap() -> io::Result<()> {
     }
 }
 
-/// Runs a command in a host and ends as it ended. Must be called while the process has one thread.
+/// Runs a command in a host, and exits with the command's status. Must be called while the process
+/// has one thread.
 pub fn enter_main(args: &EnterArgs) -> ExitCode {
     match enter(args) {
         Ok(code) => ExitCode::from(code),

@@ -16,13 +16,13 @@ use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 use tokio::process::{ChildStdin, Command};
 
-/// How often a condition is looked at again.
+/// The polling interval while waiting for a condition.
 const POLL_PERIOD: Duration = Duration::from_millis(10);
 
 /// Longest time for a daemon to answer on its socket.
 const DAEMON_START_MAX: Duration = Duration::from_secs(20);
 
-/// Longest time for the kernel to let go of a host's disk, with the images in it.
+/// The longest wait for the kernel to release a host's disk, including the images on it.
 const DISK_RELEASE_MAX: Duration = Duration::from_secs(60);
 
 /// Settings that vary between daemons.
@@ -51,14 +51,14 @@ pub struct Host {
     pub init_pid: Option<i32>,
     /// The pid of the host's daemon as seen from outside the host, if one was started.
     pub daemon_pid: Option<i32>,
-    /// Its data root is a file system of its own, which only the host sees. See
+    /// Whether the host's data root is a separate file system, which only the host sees. See
     /// [`crate::Cluster::give_disk`].
     #[serde(default)]
     pub has_disk: bool,
     /// See [`crate::Cluster::resize`].
     #[serde(default)]
     pub size: HostSize,
-    /// Keeps the init alive while it is open.
+    /// A pipe to the init process, which exits when the pipe is closed.
     #[serde(skip)]
     tether: Option<ChildStdin>,
 }
@@ -111,7 +111,7 @@ impl Host {
     /// that started it.
     ///
     /// # Errors
-    /// When its namespaces can't be made.
+    /// Fails if the host's namespaces can't be created.
     pub async fn power_on(&mut self, tethered: bool) -> Result<(), PlaygroundError> {
         for dir in [self.dir.join("data"), self.dir.join("run")] {
             std::fs::create_dir_all(&dir).map_err(|err| PlaygroundError::File {
@@ -162,8 +162,8 @@ impl Host {
         std::fs::remove_dir_all(data).map_err(self.failed("remove the old data root"))
     }
 
-    /// Waits until no loop device has the disk. Until then, a mount would find the file system that
-    /// was shut down.
+    /// Waits until no loop device is attached to the disk. Until then, a mount would get the file
+    /// system that was shut down.
     async fn wait_for_disk(&self) -> Result<(), PlaygroundError> {
         let what = format!("the release of the disk of host `{}`", self.name);
         wait_until_async(&what, DISK_RELEASE_MAX, async || {
@@ -190,10 +190,10 @@ impl Host {
         inside.is_some() && inside == namespace(&self.netns)
     }
 
-    /// Brings a host that is off, or whose daemon has ended, back to work.
+    /// Restarts a host that is off, or whose daemon has exited.
     ///
     /// # Errors
-    /// When both run, or don't come up.
+    /// Fails if the host and its daemon are both running already, or don't come up.
     pub async fn start(&mut self, daemon: &DaemonOptions) -> Result<(), PlaygroundError> {
         if !self.has(self.init_pid) {
             self.power_on(false).await?;
@@ -207,7 +207,7 @@ impl Host {
     /// Cuts the power: [`Self::strike`], and waits until everything in the host is gone.
     ///
     /// # Errors
-    /// When it does not go within ten seconds.
+    /// Fails if the host is not gone within ten seconds.
     pub async fn kill(&mut self) -> Result<(), PlaygroundError> {
         self.strike()?;
         self.wait_until_off().await
@@ -219,7 +219,8 @@ impl Host {
         };
         self.tether = None;
         self.daemon_pid = None;
-        // The daemon may have frozen another container between the signal and its own end.
+        // The daemon may have frozen another container after the signal was sent, but before it
+        // died.
         self.gone(pid, || cgroups::thaw_tree(&self.cgroup_parent)).await?;
         self.forget_addresses().await?;
         if self.has_disk { self.wait_for_disk().await } else { Ok(()) }
@@ -243,9 +244,9 @@ impl Host {
         self.tether = None;
     }
 
-    /// SIGKILL to its init without waiting: this is the moment at which the host is lost. The
-    /// kernel takes its time to clear the namespaces away. A host with a disk loses what it has not
-    /// synced.
+    /// Sends SIGKILL to the host's init, without waiting. The host counts as lost from this moment,
+    /// although the kernel takes a while to tear down its namespaces. A host with its own disk
+    /// loses its unsynced writes.
     ///
     /// # Errors
     /// When the disk can't be shut down, or the signal can't be sent.
@@ -265,10 +266,10 @@ impl Host {
         Ok(())
     }
 
-    /// SIGKILL to its daemon only; containers, and the rest of the host, live on.
+    /// Sends SIGKILL to the daemon only. Containers and the rest of the host keep running.
     ///
     /// # Errors
-    /// When it does not go within five seconds.
+    /// Fails if the daemon does not exit within five seconds.
     pub async fn kill_daemon(&mut self) -> Result<(), PlaygroundError> {
         self.end_daemon(Signal::SIGKILL).await
     }
@@ -276,16 +277,16 @@ impl Host {
     /// SIGTERM to its daemon only.
     ///
     /// # Errors
-    /// When it does not go within five seconds.
+    /// Fails if the daemon does not exit within five seconds.
     pub async fn stop_daemon(&mut self) -> Result<(), PlaygroundError> {
         self.end_daemon(Signal::SIGTERM).await
     }
 
-    /// Shuts the host down in order: its daemon stops all containers, its disk is synced, and the
-    /// power goes off.
+    /// Shuts the host down cleanly: its daemon stops all containers, its disk is synced, and it is
+    /// powered off.
     ///
     /// # Errors
-    /// When the daemon or the host does not go within ten seconds.
+    /// Fails if the daemon or the host does not exit within ten seconds.
     pub async fn shut_down(&mut self) -> Result<(), PlaygroundError> {
         self.end_daemon(Signal::SIGPWR).await?;
         self.kill_init()?;
@@ -303,7 +304,7 @@ impl Host {
     /// Sends a signal to its daemon, SIGSTOP for example.
     ///
     /// # Errors
-    /// When it is not there.
+    /// Fails if the daemon is not running.
     pub fn signal_daemon(&self, signal: Signal) -> Result<(), PlaygroundError> {
         self.daemon_pid.map_or(Ok(()), |pid| self.signal(pid, signal))
     }
@@ -315,8 +316,9 @@ impl Host {
         }
     }
 
-    /// Waits until a process is gone or is a zombie: the playground is not always its parent.
-    /// `meanwhile` is called each time that it is still there.
+    /// Waits until a process is gone or is a zombie. A zombie counts, because the playground is not
+    /// always the parent that could reap it. `meanwhile` is called after each check that finds the
+    /// process still there.
     async fn gone(&self, pid: i32, meanwhile: impl Fn()) -> Result<(), PlaygroundError> {
         let ended = || {
             let Ok(stat) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else {
@@ -469,8 +471,8 @@ async fn read_line(child: &mut tokio::process::Child) -> std::io::Result<String>
     Ok(line)
 }
 
-/// Looks at `condition` until it holds. Its inner error says what was seen instead; its outer one
-/// ends the wait.
+/// Polls `condition` until it is met. An inner error describes what was observed instead, and an
+/// outer error aborts the wait.
 pub(crate) async fn wait_until_async<T, Seen: ToString>(
     what: &str,
     at_most: Duration,
@@ -490,7 +492,7 @@ pub(crate) async fn wait_until_async<T, Seen: ToString>(
     }
 }
 
-/// Like [`wait_until_async`], for a condition that is looked up without waiting.
+/// Like [`wait_until_async`], for a synchronous condition.
 pub(crate) async fn wait_until<T, Seen: ToString>(
     what: &str,
     at_most: Duration,

@@ -11,7 +11,7 @@ pub const DEMO_IMAGE: &str = "shoal-demo";
 /// Makes the image and imports it on every host.
 ///
 /// # Errors
-/// When it can't be written, or a host's daemon refuses it.
+/// Fails if the image can't be written, or a host's daemon rejects it.
 pub async fn import_demo_image(
     cluster: &Cluster,
     options: &ClusterOptions,
@@ -59,8 +59,9 @@ pub fn write_demo_image(exe: &Path, to: &Path) -> Result<(), PlaygroundError> {
     tar.finish().map_err(failed)
 }
 
-/// A 64-bit ELF file up to the end of its last segment (elf(5)). The rest, symbols and debug
-/// information, is a third or more of an unoptimised build, and the kernel never reads it.
+/// Returns a 64-bit ELF file up to the end of its last segment (elf(5)). The rest contains symbols
+/// and debug information, which make up a third or more of an unoptimised build, and which the
+/// kernel never reads.
 fn loaded_part(elf: &[u8]) -> Option<&[u8]> {
     let half = |at: usize| Some(usize::from(u16::from_ne_bytes(*elf.get(at..)?.first_chunk()?)));
     let word = |at: usize| Some(usize::from_ne_bytes(*elf.get(at..)?.first_chunk()?));

@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-/// Longest time for anything to come about; the demo shows how long it really took.
+/// The timeout of each step. The demo prints how long the step really took.
 pub(crate) const STEP_MAX: Duration = Duration::from_secs(60);
 
-/// Replicas of the service: fewer than hosts, so that some hosts answer for others.
+/// The service's replica count. It is lower than the number of hosts, so that some hosts must
+/// forward requests to others.
 const REPLICAS: usize = 3;
 /// The published port.
 const PORT: u16 = 8080;
@@ -32,7 +33,7 @@ struct Answer {
     client: String,
 }
 
-/// Makes the network and the service, and asks every host for an answer.
+/// Creates the network and the service, and sends a request to every host.
 pub(crate) async fn publish(cluster: &Cluster) -> Result<((), String), PlaygroundError> {
     let first = cluster.host("manager1")?;
     first.shoal(["network", "create", "--driver", "overlay", "--attachable", NETWORK]).await?;
@@ -61,8 +62,8 @@ pub(crate) async fn publish(cluster: &Cluster) -> Result<((), String), Playgroun
     ask_every_host(cluster).await
 }
 
-/// Asks every living host for answers, as a client that is on [`CLIENT`]: all requests succeed, all
-/// replicas answer, and they see the client's own address.
+/// Sends requests from [`CLIENT`] to every live host. Verifies that all requests succeed, that all
+/// replicas respond, and that the replicas see the client's own address.
 pub(crate) async fn ask_every_host(cluster: &Cluster) -> Result<((), String), PlaygroundError> {
     let client = cluster.host(CLIENT)?;
     let hosts: Vec<_> = cluster.state.hosts.iter().filter(|host| host.init_pid.is_some()).collect();
@@ -93,9 +94,10 @@ pub(crate) async fn ask_every_host(cluster: &Cluster) -> Result<((), String), Pl
     Ok(((), note))
 }
 
-/// Asks the published port at `address`, after waiting until every replica has answered there once.
-/// From then on every request succeeds. Earlier ones may fail: without a health check a replica
-/// counts as ready a moment before it listens, and the new backends have to reach that host.
+/// Sends requests to the published port at `address`, after waiting until every replica has
+/// responded there once. From then on, every request must succeed. Earlier requests may fail,
+/// because without a health check a replica counts as ready a moment before it listens, and that
+/// host must first learn of the new backends.
 async fn ask(client: &Host, address: Ipv4Addr) -> Result<Vec<Answer>, PlaygroundError> {
     let url = format!("{address}:{PORT}");
     let mut containers = BTreeSet::new();
@@ -131,7 +133,7 @@ async fn fetch(client: &Host, to: &str, times: usize) -> Result<Vec<Answer>, Pla
         .collect()
 }
 
-/// Asks the service by its name from a container in the network.
+/// Sends requests to the service by name, from a container in its network.
 pub(crate) async fn ask_by_name(
     cluster: &Cluster,
     on: &str,
@@ -164,7 +166,7 @@ pub(crate) async fn ask_by_name(
     Ok(((), format!("{answers} requests to {name} answered")))
 }
 
-/// Gives the service a route, and asks every manager for it over HTTPS, with a check of the
+/// Adds a route to the service, and requests it from every manager over HTTPS, verifying the
 /// certificate.
 pub(crate) async fn route(cluster: &Cluster) -> Result<((), String), PlaygroundError> {
     let first = cluster.host("manager1")?;
@@ -200,8 +202,8 @@ pub(crate) async fn route(cluster: &Cluster) -> Result<((), String), PlaygroundE
     ))
 }
 
-/// Removes the service: the port is closed on every host that is left. The network stays, for as
-/// long as tasks on dead hosts are not known to have ended.
+/// Removes the service, and checks that its port is closed on every remaining host. The network is
+/// kept as long as tasks on dead hosts are not known to have ended.
 pub(crate) async fn remove(cluster: &Cluster, on: &str) -> Result<((), String), PlaygroundError> {
     cluster.host(on)?.shoal(["svc", "rm", SERVICE]).await?;
     let client = cluster.host(CLIENT)?;

@@ -1,7 +1,7 @@
 //! Small hosts: limits on the cgroup that holds a host's containers and its own processes.
 //!
-//! The daemon takes the limits of its cgroup parent for the size of its machine. `free` and
-//! `/proc/meminfo` on such a host still show the real one.
+//! The daemon treats the limits of its cgroup parent as the size of its machine. `free` and
+//! `/proc/meminfo` on such a host still show the real machine's size.
 
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ const ROOT: &str = "/sys/fs/cgroup";
 /// The group of a small host's own processes, beside those of its containers.
 const OWN_GROUP: &str = "playground-host";
 
-/// How much a host has. Whatever is `None` it shares with this machine.
+/// A host's resource limits. A resource that is `None` is shared with this machine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostSize {
     /// A host with this limit has no swap.

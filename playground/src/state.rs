@@ -18,7 +18,8 @@ use std::time::Duration;
 /// Longest time for the kernel to end all processes of all hosts.
 const HOSTS_END_MAX: Duration = Duration::from_secs(20);
 
-/// The cgroup below which all hosts of the playground in `dir` are: two playgrounds do not meet.
+/// Returns the parent cgroup of all hosts of the playground in `dir`. Different playgrounds get
+/// different cgroups.
 pub fn cgroup_root(dir: &Path) -> String {
     let tag = shoal_overlay_net::InstanceTag::derive(&dir.to_string_lossy());
     format!("/shoal-playground-{}", tag.as_str())
@@ -82,10 +83,10 @@ pub struct State {
 impl State {
     const VERSION: u32 = 1;
 
-    /// An empty playground in `dir`, which must not exist or be empty.
+    /// Creates an empty playground in `dir`, which must be either missing or empty.
     ///
     /// # Errors
-    /// When there is one already, or `dir` can't be made.
+    /// Fails if a playground already exists, or `dir` can't be created.
     pub fn create(dir: &Path) -> Result<Self, PlaygroundError> {
         if dir.join("playground.json").exists() {
             let dir = dir.display();
@@ -114,7 +115,7 @@ impl State {
     /// Finds the playground in `dir`.
     ///
     /// # Errors
-    /// When there is none, or its file can't be read.
+    /// Fails if there is no playground, or its state file can't be read.
     pub fn load(dir: &Path) -> Result<Self, PlaygroundError> {
         let path = dir.join("playground.json");
         let text = std::fs::read_to_string(&path).map_err(|_| {
@@ -159,7 +160,7 @@ impl State {
     /// The host of that name.
     ///
     /// # Errors
-    /// Names the hosts that there are.
+    /// Fails if there is no such host. The error lists the existing hosts.
     pub fn host(&self, name: &str) -> Result<&Host, PlaygroundError> {
         self.hosts.iter().find(|host| host.name == name).ok_or_else(|| self.no_host(name))
     }
@@ -167,7 +168,7 @@ impl State {
     /// The host of that name.
     ///
     /// # Errors
-    /// Names the hosts that there are.
+    /// Fails if there is no such host. The error lists the existing hosts.
     pub fn host_mut(&mut self, name: &str) -> Result<&mut Host, PlaygroundError> {
         let error = self.no_host(name);
         self.hosts.iter_mut().find(|host| host.name == name).ok_or(error)
@@ -181,7 +182,7 @@ impl State {
     /// Ends the hosts and removes every trace of the playground.
     ///
     /// # Errors
-    /// The first failure; everything else is removed all the same.
+    /// Returns the first failure. Everything else is still removed.
     pub async fn remove(&mut self) -> Result<(), PlaygroundError> {
         let mut first = Ok(());
         let mut note = |result: Result<(), PlaygroundError>| {

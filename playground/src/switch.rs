@@ -44,7 +44,7 @@ impl Switch {
     /// Opens the switch that was made before.
     ///
     /// # Errors
-    /// When it is not there.
+    /// Fails if the switch does not exist.
     pub async fn open(dir: &Path) -> Result<Self, PlaygroundError> {
         let netlink = netns::connect_in(dir.join("netns/switch"))
             .await
@@ -89,7 +89,8 @@ impl Switch {
         self.settle(host).await
     }
 
-    /// Pulls or plugs a host's cable: packets vanish in both directions, without a word.
+    /// Disconnects or reconnects a host's cable. While it is disconnected, packets in both
+    /// directions are dropped silently.
     ///
     /// # Errors
     /// When there is no such port.
@@ -111,7 +112,7 @@ impl Switch {
     /// Removes the namespaces of the hosts and of the switch.
     ///
     /// # Errors
-    /// The first failure; the others are removed all the same.
+    /// Returns the first failure. The other namespaces are still removed.
     pub async fn remove(dir: &Path) -> Result<(), PlaygroundError> {
         let pins = dir.join("netns");
         let entries = match std::fs::read_dir(&pins) {

@@ -19,7 +19,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Failures of a service on a node within [`FAILURE_WINDOW`] after which the node is tried last.
+/// A node is tried last for a service once the service has failed on it this many times within
+/// [`FAILURE_WINDOW`].
 pub const FAILURES_MAX: usize = 5;
 
 /// How long a failure counts.
@@ -45,23 +46,23 @@ struct ServiceEntry {
     wanted: BTreeMap<u32, u32>,
 }
 
-/// A view of the cluster, fed with the objects of the store one by one.
+/// The scheduler's view of the cluster, which is updated with the store's objects one by one.
 ///
-/// Feeding the same objects in another order gives the same view. [`crate::schedule()`] also writes
-/// its placements into it, so that the next call sees them before the store does; when a placement
-/// was refused by the store, feed the task again, or start over from an empty view.
+/// Adding the same objects in a different order gives the same view. [`crate::schedule()`] also
+/// writes its placements into the view, so that the next call sees them before the store has them.
+/// If the store rejects a placement, add the task again, or start over from an empty view.
 #[derive(Debug, Clone, Default)]
 pub struct Cluster {
     nodes: Vec<NodeEntry>,
     index: BTreeMap<NodeId, u32>,
     free: Vec<u32>,
-    /// How many nodes take tasks.
+    /// The number of nodes that accept tasks.
     ready: usize,
-    /// Counts the changes that may make a node better than it was: an end of a task, a change of a
-    /// node.
+    /// Counts the changes that may make a node a better candidate: a task ending, or a node
+    /// changing.
     epoch: u64,
-    /// Services with tasks on nodes, never walked through: their order is random. Boxed, so that
-    /// little is moved when the table grows.
+    /// The services that have tasks on nodes. This map is never iterated, because its order is
+    /// random. The entries are boxed, so that little data is moved when the table grows.
     services: HashMap<ServiceId, Box<ServiceEntry>>,
     pub(crate) volumes: Volumes,
     paths: Vec<Arc<HostPath>>,
@@ -69,8 +70,8 @@ pub struct Cluster {
     /// The nodes that other nodes can't reach through the mesh.
     unreachable: BTreeSet<NodeId>,
     eligibility: EligibilityCache,
-    /// The memory that a pass of placement may hand out. Unlike the other fields it does not follow
-    /// the store: the caller sets it before each pass.
+    /// The memory that one placement pass may allocate to tasks. Unlike the other fields, it is not
+    /// derived from the store: the caller sets it before each pass.
     pub memory: MemoryBudget,
 }
 
@@ -113,8 +114,8 @@ impl Cluster {
                 self.record_failure(task.service_id, node_id, at);
             }
         }
-        // A task of a global service has its node before it is assigned. It counts for that node
-        // only once it is assigned.
+        // A task of a global service is tied to its node before it is assigned. It counts towards
+        // that node's load only once it is assigned.
         let assigned = task.occupies_node() && task.status.state >= TaskState::Assigned;
         let entry = task.node_id.filter(|_| assigned).map(|node_id| self.entry_of(task, node_id));
         let service = self.services.get(&task.service_id);
@@ -144,7 +145,7 @@ impl Cluster {
         self.release(task.service_id, task.id);
     }
 
-    /// Frees what a task, or a request that was placed, takes from its node.
+    /// Frees the node resources that a task, or a placed request, has reserved.
     pub fn release(&mut self, service_id: ServiceId, task_id: TaskId) {
         self.memory.give_back(task_id);
         let Some(service) = self.services.get_mut(&service_id) else {
@@ -199,12 +200,12 @@ impl Cluster {
         self.volumes.remove(&volume.name, volume.node_id);
     }
 
-    /// Replaces all that is known of the paths that tasks bind.
+    /// Replaces all known information about the host paths that tasks bind-mount.
     pub fn set_paths(&mut self, paths: Vec<Arc<HostPath>>) {
         self.paths = paths;
     }
 
-    /// What the binds of the request demand of its node.
+    /// Returns the constraints that the request's bind mounts place on its node.
     pub(crate) fn path_limits<'a>(&self, request: &'a TaskRequest) -> Vec<PathLimit<'a>> {
         let slot = (request.service_name.as_str(), request.slot);
         PathLimit::all(&self.paths, &request.spec, slot, &|id| self.node_by_id(id)?.1.node())
@@ -285,8 +286,9 @@ impl Cluster {
             .filter(|candidate| candidate.node.node().is_some())
     }
 
-    /// The least loaded of the nodes that satisfy `placement` and that `accept` takes; gives up
-    /// after `looks_max` nodes. `eligible` are the bits of `placement`.
+    /// Returns the least loaded node that satisfies `placement` and passes `accept`. Gives up after
+    /// examining `looks_max` nodes. `eligible` is the bit set of the nodes that satisfy
+    /// `placement`.
     pub(crate) fn least_loaded(
         &mut self,
         placement: &Placement,
@@ -350,7 +352,7 @@ impl Cluster {
             .collect()
     }
 
-    /// Gives the request a node.
+    /// Records that the request is placed on the node.
     pub(crate) fn place(&mut self, request: &TaskRequest, node: u32) {
         let node_id = self.node(node).id;
         let plugins = self.node(node).plugins().to_vec();
@@ -467,8 +469,8 @@ impl Cluster {
     }
 }
 
-/// The store chooses a task's named `units` when it commits the plan. Until then, tasks that name a
-/// unit and tasks that take any keep off each other's nodes.
+/// The store chooses a task's named `units` only when it commits the plan. Until then, a task that
+/// requests a specific unit and a task that accepts any unit are not placed on the same node.
 fn generic_of(spec: &TaskSpec, units: Option<&[(String, String)]>) -> Box<[(String, u64)]> {
     let mut needs = generic_needs(&spec.generic_resources);
     needs.extend(units.into_iter().flatten().map(|(kind, name)| (format!("{kind}={name}"), 1)));

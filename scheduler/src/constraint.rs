@@ -1,8 +1,8 @@
 //! Placement constraints: `key == value`, `key != value`.
 //!
-//! The rules are SwarmKit's: keys (but for the name of a label) and values are compared without
-//! case; a label that a node does not have is the empty text, so `!=` holds for it; `node.ip` takes
-//! an address or a network.
+//! The rules follow SwarmKit. Keys and values are compared case-insensitively, except for label
+//! names. A label that a node lacks counts as the empty string, so `!=` is true for it. `node.ip`
+//! accepts an address or a network.
 
 use shoal_model::spec::platform::placement_architecture;
 use shoal_model::{Node, NodeDescription};
@@ -204,7 +204,7 @@ impl FromStr for Constraint {
 /// Reads all constraints of a service.
 ///
 /// # Errors
-/// The first text that is not a constraint.
+/// Returns an error for the first text that is not a valid constraint.
 pub fn parse<S: AsRef<str>>(texts: &[S]) -> Result<Vec<Constraint>, ConstraintError> {
     texts.iter().map(|text| text.as_ref().parse()).collect()
 }

@@ -8,8 +8,8 @@ use shoal_model::{Node, NodeId};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-/// Maximum number of kinds of specs whose bits are kept; beyond it all are forgotten and computed
-/// again when asked for.
+/// The maximum number of spec kinds whose bit sets are cached. Beyond that, the whole cache is
+/// cleared, and the bit sets are recomputed on demand.
 const KINDS_MAX: usize = 64;
 
 /// A set of node indices.
@@ -46,8 +46,8 @@ impl NodeBits {
     }
 }
 
-/// The eligible nodes that take tasks, least loaded first. Loads in it may be lower than they are
-/// by now, never higher: a reader corrects the entries that it takes out.
+/// The eligible nodes that accept tasks, least loaded first. A stored load may be lower than the
+/// node's current load, but never higher. The reader corrects the entries that it pops.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct LoadQueue {
     /// The epoch of [`crate::Cluster`] in which the queue was built. The queue is invalid in any
@@ -66,7 +66,8 @@ struct Kind {
 
 #[derive(Debug, Clone)]
 struct Entry {
-    /// `None`: a constraint can't be read, nothing is eligible.
+    /// The parsed constraints. `None` if a constraint is invalid, in which case no node is
+    /// eligible.
     constraints: Option<Vec<Constraint>>,
     platforms: Vec<Platform>,
     bits: NodeBits,
@@ -96,7 +97,8 @@ impl Entry {
     }
 }
 
-/// The bits of the kinds of specs that were asked for, kept up to date node by node.
+/// Caches the bit set of eligible nodes for each requested kind of spec, and updates it as each
+/// node changes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct EligibilityCache {
     kinds: BTreeMap<Kind, Entry>,
@@ -111,7 +113,8 @@ impl EligibilityCache {
         }
     }
 
-    /// The queue of the nodes that satisfy `placement`, whose bits were asked for before.
+    /// Returns the queue of the nodes that satisfy `placement`. The bit set for `placement` must
+    /// have been requested before.
     pub(crate) fn queue(&mut self, placement: &Placement) -> Option<&mut LoadQueue> {
         let entry = self.kinds.get_mut(&Kind::of(placement))?;
         Some(&mut entry.queue)

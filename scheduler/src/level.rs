@@ -1,8 +1,8 @@
 //! Rebalancing: finds a running task that would be better placed on another node.
 //!
-//! Nodes are compared as for a new task, and a move must make the task's place strictly better once
-//! it has left the old one. Each move therefore lowers a sum of squares, so that moves come to an
-//! end and none undoes another.
+//! Nodes are compared as they are for a new task. A move must make the task's placement strictly
+//! better, not counting the task on its old node. Each move therefore lowers a sum of squares, so
+//! rebalancing terminates and no move undoes another.
 
 use crate::cluster::Cluster;
 use crate::constraint::Key;
@@ -14,24 +14,24 @@ use shoal_model::{Node, NodeId, Timestamp};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The question whether a task of a service should move.
+/// The input for deciding whether a task of a service should move.
 #[derive(Debug, Clone, Copy)]
 pub struct Levelling<'a> {
     /// Any task of the service, as if it had no node.
     pub request: &'a TaskRequest,
     /// The nodes that have a task which may move.
     pub sources: &'a BTreeSet<NodeId>,
-    /// The affinities by which other services must or should be near this one. A task moves away
-    /// from those services only if it breaks a rule.
+    /// The affinities that require or prefer other services to be near this one. A task is moved
+    /// away from those services only if it violates a hard rule.
     pub followers: &'a [Relation],
     /// Whether a task moves only if it breaks a rule.
     pub for_rules_only: bool,
 }
 
-/// What a move is good for, from the least to the most.
+/// The benefit of a move, from least to most important.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gain {
-    /// The nodes get more equal numbers of tasks, of whatever service.
+    /// The total task counts of the nodes become more even, across all services.
     Load,
     /// The service is spread better, or meets more of its preferences.
     Spread,
@@ -47,7 +47,7 @@ pub struct Relief {
     pub gain: Gain,
 }
 
-/// How bad a node is for a task, not counting that task itself.
+/// The cost of running a task on a node, not counting that task itself.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Cost {
     breaks_rule: bool,
@@ -57,8 +57,8 @@ struct Cost {
     tasks: u32,
 }
 
-/// Finds the move that relieves the worst node, to a node that can take the task now and that
-/// `is_target` accepts. `None`: the service is level.
+/// Finds the move that relieves the worst node. The target must be able to take the task now, and
+/// must pass `is_target`. Returns `None` if the service is balanced.
 pub fn best_move(
     cluster: &Cluster,
     levelling: Levelling<'_>,
@@ -123,12 +123,13 @@ pub fn unmet(cluster: &Cluster, request: &TaskRequest) -> Vec<u32> {
     counts
 }
 
-/// Gives the nodes their costs for one service.
+/// Computes the cost of each node for one service.
 struct Scale<'a> {
     request: &'a TaskRequest,
     affinity: &'a AffinityFilter<'a>,
     keys: Vec<Option<Key>>,
-    /// The service's tasks in each branch of its spreads, by the values that lead there.
+    /// The number of the service's tasks in each branch of its spread preferences, keyed by the
+    /// label values that lead to the branch.
     branches: BTreeMap<Vec<String>, u32>,
 }
 
@@ -168,8 +169,8 @@ impl<'a> Scale<'a> {
         })
     }
 
-    /// Nodes with the same labels keep their order wherever a task leaves, so only the best of them
-    /// can be a target. This saves comparing every source with every node.
+    /// Nodes with the same labels keep their relative order whichever node a task leaves, so only
+    /// the best of them can be a target. This avoids comparing every source with every node.
     fn best_of_each_kind<'n>(
         &self,
         candidates: impl Iterator<Item = Candidate<'n>>,

@@ -26,7 +26,7 @@
 //!   Ties are broken by node id.
 //! * Placing a second time changes nothing, and a task that has a node is never given another.
 //! * A plan never violates a node's capacity, its host ports or a constraint.
-//! * Repeating `best_move` comes to an end: tasks never move back and forth.
+//! * Repeating `best_move` always terminates: tasks never move back and forth.
 #![forbid(unsafe_code)]
 
 mod cluster;

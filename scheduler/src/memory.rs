@@ -1,16 +1,17 @@
-//! The measured memory of nodes and services. It only ranks nodes, and never refuses one.
+//! The measured memory of nodes and services. It is used only to rank nodes, never to reject one.
 
 use crate::request::TaskRequest;
 use shoal_model::{NodeId, ServiceId, TaskId};
 use std::collections::BTreeMap;
 
-/// The memory that one pass of placement hands out, in bytes.
+/// The memory that one placement pass can allocate to tasks, in bytes.
 #[derive(Debug, Clone, Default)]
 pub struct MemoryBudget {
     /// A node that is not listed counts as having enough memory for everything.
     spare: BTreeMap<NodeId, i64>,
     needs: BTreeMap<ServiceId, i64>,
-    /// What each placement has taken, in case it is taken back.
+    /// The memory charged for each placement, so that it can be refunded if the placement is
+    /// undone.
     taken: BTreeMap<TaskId, (NodeId, i64)>,
 }
 
@@ -20,7 +21,7 @@ impl MemoryBudget {
         Self { spare, ..Self::default() }
     }
 
-    /// Sets what each further task of the service takes.
+    /// Sets how much memory each further task of the service needs.
     pub fn set_need(&mut self, service_id: ServiceId, bytes: i64) {
         self.needs.insert(service_id, bytes);
     }
@@ -35,7 +36,8 @@ impl MemoryBudget {
         self.spare.get(&node_id).is_some_and(|spare| *spare < 0)
     }
 
-    /// What the node lacks for one more task of the service. Zero if it has enough memory.
+    /// Returns the node's memory shortfall for one more task of the service, or zero if it has
+    /// enough memory.
     pub fn lack(&self, service_id: ServiceId, node_id: NodeId) -> i64 {
         let spare = self.spare.get(&node_id);
         spare.map_or(0, |spare| self.need(service_id).saturating_sub(*spare).max(0))

@@ -10,7 +10,8 @@ use std::sync::Arc;
 #[derive(Debug, Clone)]
 pub(crate) struct NodeEntry {
     pub(crate) id: NodeId,
-    /// `None` for a node that is only known from tasks that name it. Such a node takes no tasks.
+    /// `None` for a node that is known only from tasks that refer to it. Such a node accepts no
+    /// tasks.
     node: Option<Box<Node>>,
     /// Whether the node takes tasks. This field and the next two are copied out of `node`, to keep
     /// scans of all nodes fast.
@@ -128,8 +129,8 @@ impl NodeEntry {
     }
 }
 
-/// The key that counts the placed tasks whose units of `kind` the store does not know yet. It
-/// contains a blank, so it can't collide with a real kind.
+/// Returns the key under which placed tasks are counted while the store has not yet recorded their
+/// units of `kind`. The key contains a space, so it can't collide with a real kind.
 pub(crate) fn uncommitted(kind: &str, by_name: bool) -> String {
     format!("{kind} {by_name}")
 }

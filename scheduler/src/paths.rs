@@ -1,4 +1,4 @@
-//! The nodes to which the binds of a task restrict it. The store checks the same rule.
+//! Determines the nodes to which a task's bind mounts restrict it. The store checks the same rule.
 
 use crate::constraint;
 use shoal_model::storage::host_path::{
@@ -8,7 +8,7 @@ use shoal_model::{Node, NodeId, TaskSpec};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What one bind demands of the node of its task.
+/// The constraint that one bind mount places on its task's node.
 #[derive(Debug, Clone)]
 pub struct PathLimit<'a> {
     pub bind: HostBind<'a>,
@@ -21,8 +21,8 @@ pub struct PathLimit<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PathObstacle {
     Missing,
-    /// The task would be tied to the node for good, and the node has not reported that it has the
-    /// path.
+    /// The task would be tied to the node permanently, and the node has not reported that it has
+    /// the path.
     Unanswered,
     DataElsewhere,
 }
@@ -35,8 +35,8 @@ impl<'a> PathLimit<'a> {
         (service, slot): (&str, u64),
         node: &dyn Fn(NodeId) -> Option<&'n Node>,
     ) -> Vec<Self> {
-        // If this spec's constraints exclude the node on which another service holds the path, the
-        // two services mean different data, so that owner does not count.
+        // If this spec's constraints exclude the node on which another service owns the path, the
+        // two services must refer to different data, so that owner is ignored.
         let is_allowed = |holder: &PathHolder| {
             let constraints = constraint::parse(&spec.placement.constraints).unwrap_or_default();
             node(holder.node_id).is_none_or(|node| constraints.iter().all(|it| it.matches(node)))
@@ -65,8 +65,9 @@ impl<'a> PathLimit<'a> {
     }
 }
 
-/// The nearest claim counts: that of the slot, of the service, of the path, or of a nested path.
-/// A spec without a rule still stays with its own data, because a rollback may bring such a spec.
+/// Returns the nodes that have the path's data. The most specific owner wins, in this order: the
+/// slot, the service, the path, a nested path. A spec without a rule still stays with its own data,
+/// because a rollback may restore such a spec.
 fn homes(
     records: &[Arc<HostPath>],
     bind: HostBind<'_>,

@@ -3,7 +3,8 @@
 use shoal_model::spec::placement::{Affinity, AffinityKind};
 use shoal_model::{Node, NodeId, ServiceId};
 
-/// An affinity as it concerns one service: its own, or one by which another service names it.
+/// An affinity from one service's point of view: either the service's own affinity, or another
+/// service's affinity that refers to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Relation {
     pub affinity: Affinity,
@@ -13,7 +14,7 @@ pub struct Relation {
     pub other: Option<ServiceId>,
 }
 
-/// The nodes that count as one for an affinity.
+/// A set of nodes that an affinity treats as one location.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AffinityDomain {
     Node(NodeId),
@@ -32,13 +33,13 @@ impl Relation {
         self.affinity.kind == AffinityKind::Near
     }
 
-    /// Whether a task waits rather than break it.
+    /// Whether this is a hard rule, so that a task stays pending rather than violating it.
     pub const fn is_rule(&self) -> bool {
         !self.affinity.is_preference
     }
 
-    /// The place that the node belongs to. The location of nodes without the label is unknown, so
-    /// they count neither as near each other nor as apart.
+    /// Returns the affinity domain that the node belongs to. The location of nodes without the
+    /// label is unknown, so they count neither as near each other nor as apart.
     pub fn place_of(&self, node: &Node) -> AffinityDomain {
         let Some(label) = &self.affinity.label else { return AffinityDomain::Node(node.id) };
         match node.spec.labels.get(label) {
@@ -47,8 +48,8 @@ impl Relation {
         }
     }
 
-    /// Whether the tasks on this node count for affinities. Those of a lost node do not: they would
-    /// attract other tasks in vain, and keep their own replacements away.
+    /// Whether the tasks on this node count for affinities. Tasks on a lost node do not, because
+    /// they would attract other tasks for nothing, and repel their own replacements.
     pub fn counts(node: &Node) -> bool {
         !node.is_down() && !node.is_shutting_down()
     }

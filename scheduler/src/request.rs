@@ -13,7 +13,7 @@ use std::sync::Arc;
 pub struct TaskRequest {
     pub task_id: TaskId,
     pub service_id: ServiceId,
-    /// Name of the service, for the words of a refusal.
+    /// The service's name, for use in refusal messages.
     pub service_name: String,
     /// Slot from 1; 0 for a task of a global service.
     pub slot: u64,
@@ -26,8 +26,8 @@ pub struct TaskRequest {
     pub networked: bool,
     /// The node that was chosen already: that of a global service's task, or the target of a move.
     pub node_id: Option<NodeId>,
-    /// The node of the task's predecessor. That node takes the task even while short of disk, if no
-    /// other node does.
+    /// The node of the task's predecessor. If no other node accepts the task, this node does, even
+    /// while it is low on disk space.
     pub last_node: Option<NodeId>,
     /// Whether `last_node` is tried first, because tasks with a `--near` affinity to this service
     /// depend on the task being there.
@@ -37,7 +37,7 @@ pub struct TaskRequest {
     pub tie: Option<Arc<Tie>>,
 }
 
-/// The nodes to which a task is held, because it has to share one with other tasks.
+/// The nodes to which a task is restricted, because it must be co-located with other tasks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tie {
     /// If there are none, the task waits.
@@ -54,8 +54,8 @@ impl TaskRequest {
     }
 
     /// The order in which requests are served: by service, version, slot, id. It makes the plan
-    /// independent of the order of the input and puts the tasks of one group side by side. Services
-    /// that declare affinities come last, when those that they name have their nodes.
+    /// independent of the input order, and keeps the tasks of one group adjacent. Services that
+    /// declare affinities come last, so that the services they refer to are already placed.
     pub(crate) fn serving_order(&self, other: &Self) -> Ordering {
         let key = |r: &Self| (r.names_others(), r.service_id, r.spec_version, r.slot, r.task_id);
         key(self).cmp(&key(other))
@@ -72,7 +72,8 @@ impl TaskRequest {
         relation.other == Some(self.service_id)
     }
 
-    /// Any node that takes `self` takes `other` for the same reasons.
+    /// Whether both requests belong to one group, so that any node that accepts `self` accepts
+    /// `other` for the same reasons.
     pub(crate) fn same_group(&self, other: &Self) -> bool {
         self.service_id == other.service_id
             && self.spec_version == other.spec_version

@@ -11,8 +11,8 @@ use shoal_model::task::{Refusal, RefusalKind};
 use shoal_model::{NodeId, ServiceId, TaskId, Timestamp};
 use std::collections::BTreeSet;
 
-/// The maximum number of nodes that `walk` looks at for one task, before all nodes are ranked for
-/// the task's group instead.
+/// The maximum number of nodes that `walk` examines for one task. Beyond that, all nodes are ranked
+/// for the task's group instead.
 const WALK_NODES_MAX: usize = 64;
 
 /// A group is ranked as a whole when it has more than one task per this many nodes.
@@ -37,8 +37,8 @@ pub fn schedule(cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp)
             left.push(group);
         }
     }
-    // A task that must be near another service may have had its turn before that service's tasks,
-    // so such tasks are retried until a round places nothing.
+    // A task that must be near another service may have been tried before that service's tasks were
+    // placed. So such tasks are retried until a round places nothing.
     let mut placed = 0;
     while placed < plan.placements.len() {
         placed = plan.placements.len();
@@ -63,7 +63,7 @@ pub fn schedule(cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp)
 /// Whether `node` could take the request now.
 ///
 /// # Errors
-/// The first refusal; an unknown node refuses as not ready.
+/// Returns the first refusal. An unknown node is rejected as not ready.
 pub fn fits(cluster: &Cluster, node_id: NodeId, request: &TaskRequest) -> Result<(), Refusal> {
     let unknown = NodeEntry::new(node_id);
     let candidate = candidate_of(cluster, node_id, request, &unknown);
@@ -114,7 +114,7 @@ fn place_group(
     now: Timestamp,
     placements: &mut Vec<(TaskId, NodeId)>,
 ) {
-    // Slots go to their own data first, so that no other slot takes it.
+    // Slots that have their own data are placed first, so that no other slot takes that data.
     let mut own = Vec::new();
     let mut others = Vec::new();
     for &request in group {
@@ -125,7 +125,8 @@ fn place_group(
     for request in own.into_iter().chain(others) {
         match pinned_to(cluster, request) {
             Some(nodes) => place_pinned(cluster, request, &nodes, placements),
-            // The first replica chooses the node of the path, and so pins the others.
+            // The first replica's placement decides which node has the path, and so pins the other
+            // replicas to that node.
             None if request.spec.linking_paths().next().is_some() => {
                 let nodes: Vec<_> = cluster.known_nodes().map(|(_, node)| node.id).collect();
                 place_pinned(cluster, request, &nodes, placements);
@@ -145,7 +146,8 @@ fn place_group(
     place_followed(cluster, &free, &scope, placements);
     free.retain(|request| !cluster.is_placed(request));
     let walked = walk(cluster, &free, &scope, placements);
-    // Each task of a service that is apart from itself changes what the filters say about the next.
+    // If a service has anti-affinity with itself, placing each task changes the filters' results
+    // for the next task.
     let at_once =
         if first.relations.iter().any(|relation| first.is_own(relation)) { 1 } else { group.len() };
     for part in free[walked..].chunks(at_once) {
@@ -164,9 +166,9 @@ fn place_group(
     }
 }
 
-/// Gives followed tasks the nodes of their predecessors, unless those are in trouble. The followers
-/// make such a node the fullest, so ranking would take the task away from them, and those that have
-/// data could never come after it.
+/// Places tasks that other services have an affinity to on their predecessors' nodes, unless those
+/// nodes have problems. The dependent tasks make such a node the most loaded, so ranking would move
+/// the task away from them, and dependent tasks with local data could never follow.
 fn place_followed(
     cluster: &mut Cluster,
     group: &[&TaskRequest],
@@ -184,8 +186,8 @@ fn place_followed(
     }
 }
 
-/// The only nodes on which the request may run: its orchestrator pinned it, or its data or its
-/// group is there.
+/// Returns the only nodes on which the request may run, if its orchestrator has pinned it, or its
+/// data or its group restricts it.
 fn pinned_to(cluster: &Cluster, request: &TaskRequest) -> Option<Vec<NodeId>> {
     if let Some(tie) = request.tie.as_ref().filter(|_| request.node_id.is_none()) {
         return Some(tie.nodes.clone());
@@ -271,11 +273,12 @@ struct Scope<'a> {
     failing: BTreeSet<NodeId>,
 }
 
-/// Places tasks of a small group without a look at every node. Returns how many it placed.
+/// Places the tasks of a small group without examining every node. Returns how many tasks it
+/// placed.
 ///
-/// The least loaded node without a task of the service is the best by [`Rank`], and in a large
-/// cluster it is among the first of the nodes in order of load. Where it is not, ranking takes
-/// over.
+/// The best node by [`Rank`] is the least loaded node without a task of the service. In a large
+/// cluster, that node is among the first in order of load. If it is not, the full ranking is used
+/// instead.
 fn walk(
     cluster: &mut Cluster,
     group: &[&TaskRequest],
@@ -355,7 +358,7 @@ fn ranked(
             }
         }
     } else {
-        // Tasks on nodes that take no more tasks still count in their branches.
+        // Tasks on nodes that accept no more tasks still count towards their spread branches.
         for (index, entry) in cluster.known_nodes() {
             if let Some(node) = entry.node() {
                 let rank = scope.eligible.contains(index).then(|| rank_if_fits(index));

@@ -1,9 +1,10 @@
 //! Ranks the nodes that fit a task.
 //!
-//! Without placement preferences: nodes that do not keep failing the service, then fewest missed
-//! affinities, then the least lack of memory, then fewest tasks of the service, then fewest tasks,
-//! then the lowest id. With preferences the nodes form a tree, one level per preference, one branch
-//! per value, and the branch with the fewest tasks of the service comes first on each level.
+//! Without placement preferences, nodes are ordered by these criteria: the service does not keep
+//! failing on the node, fewest violated affinities, smallest memory shortfall, fewest tasks of the
+//! service, fewest tasks in total, and lowest id. With preferences, the nodes form a tree with one
+//! level per preference and one branch per value. On each level, the branch with the fewest tasks
+//! of the service comes first.
 
 use crate::constraint::Key;
 use shoal_model::{Node, NodeId};
@@ -17,9 +18,9 @@ pub(crate) struct Rank {
     pub(crate) unreachable: bool,
     /// Whether the service's tasks have failed too often on the node lately.
     pub(crate) failing: bool,
-    /// How badly the node misses the preferences of `--near` and `--apart`.
+    /// How badly the node violates the `--near` and `--apart` preferences.
     pub(crate) missed: u16,
-    /// The bytes of memory that the node lacks for the task, by measurement.
+    /// The node's memory shortfall for the task in bytes, based on measured usage.
     pub(crate) lack: i64,
     pub(crate) service_tasks: u32,
     pub(crate) tasks: u32,
@@ -46,8 +47,8 @@ struct Branch {
 pub(crate) struct Ranking {
     keys: Vec<Option<Key>>,
     branches: Vec<Branch>,
-    /// The way to the candidate that [`Ranking::next`] returned last: (branch, place of the child,
-    /// child).
+    /// The path to the candidate that [`Ranking::next`] returned last, as (branch, position of the
+    /// child, child) entries.
     path: Vec<(usize, usize, usize)>,
     leaf: usize,
 }
@@ -68,8 +69,8 @@ impl Ranking {
         self.keys.is_empty()
     }
 
-    /// Makes the tasks that a node already has weigh in its branches, and the node a candidate if
-    /// it has a rank.
+    /// Adds the node's existing tasks to the counts of its branches. If `rank` is given, also adds
+    /// the node as a candidate.
     pub(crate) fn add(&mut self, node: &Node, service_tasks: u32, rank: Option<Rank>) {
         let mut branch = 0;
         self.branches[0].tasks += u64::from(service_tasks);
@@ -116,14 +117,15 @@ impl Ranking {
                 self.leaf = branch;
                 return Some(rank);
             }
-            // Nothing is left down there: close this branch and look again. The root has no parent
-            // to close it.
+            // This branch has no candidates left, so close it and search again. The root has no
+            // parent, and can't be closed.
             let (parent, _, _) = *self.path.last()?;
             self.branches[parent].open.pop_first();
         }
     }
 
-    /// The candidate that was taken last got a task; with a rank it stays a candidate.
+    /// Records that the last returned candidate was given a task. If `rank` is given, the node
+    /// remains a candidate with that rank.
     pub(crate) fn took(&mut self, rank: Option<Rank>) {
         for &(parent, place, child) in &self.path {
             let tasks = self.branches[child].tasks;

@@ -1,5 +1,5 @@
-//! A map by task id that is small while it holds few tasks: most services have some, and there may
-//! be very many services.
+//! A map keyed by task id that uses little memory while it has few tasks. Most services have only a
+//! few tasks, and there may be very many services.
 
 use shoal_model::TaskId;
 use std::collections::BTreeMap;

@@ -49,8 +49,8 @@ impl Volumes {
         }
     }
 
-    /// Binds the request's slot to its volumes on a node, ahead of the store, so that the next
-    /// placement sees them.
+    /// Binds the request's slot to its volumes on a node before the store does, so that the next
+    /// placement sees the binding.
     pub(crate) fn bind(
         &mut self,
         request: &TaskRequest,
@@ -92,8 +92,8 @@ impl Volumes {
                 return Some(Home { volume, nodes: vec![*node_id], is_own: true });
             }
             let named = self.by_name.get(volume)?.values();
-            // A mount that only names a shared volume must run on a node that knows the volume. Any
-            // other node would make an empty local one.
+            // A task whose mount gives only the name of a shared volume must run on a node that
+            // knows the volume. Any other node would create an empty local volume.
             let shared = named.clone().filter(|it| it.is_shared()).map(|it| it.node_id);
             let nodes: Vec<_> = shared.collect();
             if !nodes.is_empty() && !describes(request, volume) {

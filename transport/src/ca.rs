@@ -29,8 +29,8 @@ use x509_cert::serial_number::SerialNumber;
 use x509_cert::time::{Time, Validity};
 use x509_cert::{Certificate, TbsCertificate, Version};
 
-/// How far before its issue a certificate is valid already, for peers that refuse one from the
-/// future, as 0.1.0 does.
+/// How far a certificate's validity is backdated. This is for peers that reject a certificate that
+/// is not valid yet, as version 0.1.0 does.
 pub const BACKDATE: Duration = Duration::from_secs(3600);
 
 /// Life of a root certificate: 20 years.
@@ -105,7 +105,7 @@ impl SigningRequest {
         Ok(Self { public_key, bare_der: is_bare.then(|| der.to_vec()) })
     }
 
-    /// The request as it came, if it holds nothing but the key.
+    /// Returns the request's original DER, provided that it contains nothing but the key.
     pub(crate) fn bare_der(&self) -> Option<&[u8]> {
         self.bare_der.as_deref()
     }

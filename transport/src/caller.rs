@@ -15,9 +15,9 @@ pub struct Caller(Arc<Inner>);
 struct Inner {
     handler: Arc<dyn RpcHandler>,
     identity: Option<PeerIdentity>,
-    /// Used while the peer is not a node.
+    /// The memory budget that is used while the peer is not a node.
     own_budget: Budget,
-    /// Shared by all connections of a worker.
+    /// The memory budget that all connections of a worker share.
     worker_budget: OnceLock<Budget>,
 }
 
@@ -53,7 +53,7 @@ impl Caller {
         })
     }
 
-    /// Whether it may call `method` now. The handler is told of a refusal.
+    /// Whether the peer may call `method` now. The handler is notified of a refusal.
     pub fn may_call(&self, method: Method) -> bool {
         let may = self.rights() >= method.access();
         if !may && let Some(identity) = self.identity() {

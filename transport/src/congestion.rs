@@ -1,12 +1,13 @@
-//! Congestion control for links that also carry heartbeats: Cubic, between a ceiling and a floor.
+//! Congestion control for links that also carry heartbeats: Cubic, with a ceiling and a floor on
+//! its window.
 //!
-//! Cubic sends more until a packet is lost, so it fills the queue in front of a narrow link. That
-//! queue may hold many seconds, and every heartbeat would wait in it. The ceiling is lowered when
-//! the round-trip time rises, which keeps the queue short.
+//! Cubic increases its rate until a packet is lost, so it fills the queue in front of a slow link.
+//! That queue may hold many seconds of data, and every heartbeat would wait in it. To keep the
+//! queue short, the ceiling is lowered when the round-trip time rises.
 //!
 //! Cubic also treats every lost packet as congestion. With round trips of 300 ms and 1 % loss, it
-//! sends some 40 kB a second, however wide the link is. The floor maintains a minimum rate there.
-//! With short round trips, Cubic's own smallest window is enough for that rate.
+//! sends about 40 kB a second, whatever the link's bandwidth. The floor maintains a minimum rate on
+//! such links. With short round trips, Cubic's own smallest window is enough for that rate.
 
 use quinn::congestion::{Controller, ControllerFactory, CubicConfig};
 use quinn_proto::RttEstimator;
@@ -14,25 +15,28 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A connection that has not filled its window for this long no longer knows how wide its link is.
+/// If a connection has not filled its window for this long, its estimate of the link's bandwidth is
+/// considered stale.
 const WIDTH_KNOWN_FOR: Duration = Duration::from_secs(1);
 
-/// A packet that has queued for this many times the allowed time frees no capacity for another
-/// packet, so the queue drains within one round trip.
+/// If a packet was queued for this multiple of the allowed time, its acknowledgement frees no
+/// capacity for another packet. That drains the queue within one round trip.
 const OVERFULL_FACTOR: u32 = 3;
 
 /// The bounds of a connection's congestion window.
 #[derive(Debug, Clone, Copy)]
 pub struct WindowBounds {
-    /// Nothing slows a connection below this rate, as far as its initial window allows.
+    /// The minimum rate of a connection, as far as its initial window allows.
     pub bytes_per_second_min: u32,
     /// A connection slows down when its packets wait in queues for longer than this.
     pub queue_max: Duration,
-    /// A queue does not bring the window below this, because others may have filled it.
+    /// The smallest window, in packets, that queueing delay can cause. There is a minimum because
+    /// other traffic may have filled the queue.
     pub packets_min: u16,
-    /// The ceiling of a new connection. The large packets that search for the MTU must fit.
+    /// The window ceiling of a new connection, in packets. It must be large enough for the MTU
+    /// discovery probes.
     pub packets_at_first: u16,
-    /// The highest ceiling of a connection that no longer knows how wide its link is.
+    /// The highest window ceiling of a connection whose bandwidth estimate is stale.
     pub packets_after_pause: u16,
 }
 
@@ -55,7 +59,7 @@ struct Bounded {
     /// link does not raise the window's floor.
     round_trip: Duration,
     ceiling_bytes: u64,
-    /// When the window last held data back.
+    /// When sending was last limited by the window.
     filled_at: Instant,
     mtu: u16,
 }

@@ -1,12 +1,12 @@
-//! QUIC on one UDP socket: serves calls and makes them.
+//! A QUIC endpoint on one UDP socket, which both serves and makes calls.
 //!
-//! How a lost peer is noticed: a restarted daemon answers packets of its former connections with a
-//! stateless reset, whose key derives from the node's key, so calls fail at once and the next one
-//! dials again. A host that is cut off sends nothing: callers have deadlines ([`crate::call`]);
-//! after [`EndpointOptions::silence_max`] without a packet (a peer that is up answers keep-alives
-//! more often than that) the next call dials a new connection, which fails after
-//! [`EndpointOptions::dial_timeout`]; and streams that wait for the peer end after
-//! [`EndpointOptions::idle_timeout`].
+//! A lost peer is detected in two ways. A restarted daemon responds to packets of its former
+//! connections with a stateless reset, whose key derives from the node's key. Calls then fail at
+//! once, and the next call dials again. A host that is cut off sends nothing, so timeouts apply.
+//! Callers have deadlines ([`crate::call`]). After [`EndpointOptions::silence_max`] without a
+//! packet, the next call dials a new connection, which fails after
+//! [`EndpointOptions::dial_timeout`]. (A live peer responds to keep-alives more often than that.)
+//! Streams that are waiting for the peer end after [`EndpointOptions::idle_timeout`].
 
 use crate::congestion::BoundedConfig;
 use crate::identity::{Identity, IdentityHandle};
@@ -53,7 +53,7 @@ pub use crate::server::PeerLimits;
 /// after three of them.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
-/// The window with which Cubic begins: a burst that default socket buffers hold.
+/// Cubic's initial window: a burst that fits into default socket buffers.
 const INITIAL_CONGESTION_WINDOW_BYTES: u64 = 64 << 10;
 
 /// The bounds of the congestion window on control connections. At the lowest rate, the largest
@@ -77,30 +77,30 @@ const BULK_WINDOW: WindowBounds = WindowBounds {
     packets_after_pause: 48,
 };
 
-/// Largest packets that are tried, for networks with jumbo frames and for the loopback interface:
-/// 9000 bytes less the heads of IPv6 and UDP.
+/// The largest packet size that is tried, for networks with jumbo frames and for the loopback
+/// interface: 9000 bytes minus the IPv6 and UDP headers.
 const PACKET_BYTES_MAX: u16 = 8_952;
 
 /// The size that QUIC may use on every path.
 const PACKET_BYTES_MIN: u16 = 1_200;
 
-/// A peer acknowledges immediately after this many packets, and fewer within [`ACK_DELAY_MAX`].
-/// Answers carry acknowledgements along, so that most packets that hold nothing else are saved.
+/// A peer acknowledges immediately after this many packets, and otherwise within [`ACK_DELAY_MAX`].
+/// Acknowledgements are piggybacked on responses, which avoids most acknowledgement-only packets.
 const PACKETS_PER_ACK: u32 = 10;
 
-/// Longest wait for an answer that carries an acknowledgement, as in TCP.
+/// How long an acknowledgement is delayed in the hope of piggybacking it on a response, as in TCP.
 const ACK_DELAY_MAX: Duration = Duration::from_millis(20);
 
 /// Buffer space for packets that wait until the endpoint's thread runs. The system's default 208
 /// KiB hold some ten of the largest packets, fewer than one full message to a follower of Raft.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
-/// Dials that may wait for their handshake. In a longer queue they would wait until their callers
-/// have given up.
+/// The maximum number of incoming connection attempts queued for their handshake. In a longer
+/// queue, they would wait until their callers have given up.
 const DIALS_WAITING_MAX: usize = 512;
 
-/// A peer that has answered is not dead, but it may be far away. So the rest of its handshake,
-/// which takes further round trips and may lose packets, gets this many times the
+/// A peer that has responded is alive, but may have a high latency. So the rest of its handshake,
+/// which takes further round trips and may lose packets, may take this multiple of
 /// [`EndpointOptions::dial_timeout`].
 const HANDSHAKE_PATIENCE: u32 = 3;
 
@@ -117,13 +117,13 @@ pub struct EndpointOptions {
     /// For a worker, `idle_timeout`, `keep_alive`, `silence_max` and `dial_timeout` may be
     /// stretched by up to this factor: see [`RpcHandler::slowdown`].
     pub slowdown_max: u32,
-    /// A connection that is silent for this long gets no more calls.
+    /// A connection that has received nothing for this long is not used for new calls.
     pub silence_max: Duration,
     /// Longest wait for the first answer of a peer that is dialled. The rest of the handshake may
     /// take three times as long.
     pub dial_timeout: Duration,
-    /// A connection that this endpoint has dialled is closed once it has carried no call for this
-    /// long, or at most twice as long.
+    /// A connection that this endpoint has dialled is closed when it has carried no call for this
+    /// long. Closing may take up to twice this time.
     pub unused_max: Duration,
     /// Whether connections to managers stay open without calls, so that an election need not wait
     /// for a handshake.
@@ -131,18 +131,19 @@ pub struct EndpointOptions {
     /// Both ends of a connection search for the largest packet that gets through, up to this size
     /// in bytes.
     pub packet_bytes_max: u16,
-    /// Maximum bytes in flight on one stream. Where heartbeats share the connection, its window
-    /// must be several times this, or a long message would leave no capacity for them.
+    /// The maximum number of bytes in flight on one stream. If heartbeats share the connection, the
+    /// connection's window must be several times larger, or a long message would leave no capacity
+    /// for them.
     pub stream_window_bytes: u32,
     pub window: WindowBounds,
-    /// The limits for a manager's connection. Their window also applies to the answers to this
-    /// node's own calls.
+    /// The limits for a manager's connection. The window in these limits also applies to the
+    /// responses to this node's own calls.
     pub manager: PeerLimits,
     /// The limits for a worker's connection.
     pub worker: PeerLimits,
-    /// Makes stateless resets recognisable after a restart: [`crate::NodeKey::derive_secret`] with
-    /// a label of this endpoint. Without it the secret derives from the identity at the start, else
-    /// it is random.
+    /// The secret that keeps stateless resets recognisable after a restart. It comes from
+    /// [`crate::NodeKey::derive_secret`], with a label for this endpoint. If it is `None`, the
+    /// secret is derived from the identity at startup, or is random if there is no identity.
     pub reset_secret: Option<[u8; 32]>,
 }
 
@@ -152,8 +153,8 @@ impl EndpointOptions {
     pub fn control() -> Self {
         Self {
             idle_timeout: Duration::from_secs(2),
-            // Longer than the period of a session's heartbeats, which then make keep-alives
-            // needless.
+            // This is longer than a session's heartbeat period, so heartbeats make keep-alives
+            // unnecessary.
             keep_alive: Duration::from_millis(600),
             slowdown_max: SLOWDOWN_MAX,
             silence_max: Duration::from_secs(1),
@@ -169,14 +170,14 @@ impl EndpointOptions {
         }
     }
 
-    /// Returns the options for a node's own calls, such as its session. The search for a packet
-    /// size is left out: it takes some 150 packets for each connection, and thousands of nodes may
-    /// connect at once.
+    /// Returns the options for a node's own calls, such as its session. MTU discovery is disabled,
+    /// because it takes about 150 packets for each connection, and thousands of nodes may connect
+    /// at once.
     pub fn outgoing() -> Self {
         Self {
             packet_bytes_max: PACKET_BYTES_MIN,
-            // The window holds more packets than `CONTROL_WINDOW`, because they are smaller here,
-            // and only the connection to the leader carries much.
+            // The window allows more packets than `CONTROL_WINDOW`, because packets are smaller
+            // here, and only the connection to the leader carries much traffic.
             window: WindowBounds { packets_min: 4, packets_after_pause: 12, ..CONTROL_WINDOW },
             stream_window_bytes: 4 << 20,
             // The search for the leader leaves a connection to every manager, so unused ones are
@@ -202,8 +203,8 @@ impl EndpointOptions {
             stream_window_bytes: 8 << 20,
             window: BULK_WINDOW,
             manager: PeerLimits { streams_max: 256, window_bytes: 64 << 20 },
-            // A small window is enough, because a worker sends only requests here. The pieces of
-            // blobs travel as answers.
+            // A small window is enough, because a worker sends only requests here. Blob data
+            // travels in responses.
             worker: PeerLimits { streams_max: 256, window_bytes: 256 << 10 },
             reset_secret: None,
         }
@@ -309,8 +310,8 @@ impl Endpoint {
     }
 
     /// Returns an endpoint for calling bulk ports, which shares this socket but not its
-    /// connections. The windows of all calls that such a port takes fit into the connection's
-    /// window together, so logs that nobody reads hold up no other answer.
+    /// connections. The stream windows of all concurrent calls to such a port together fit into the
+    /// connection's window. So a log stream that is not being read can't block other responses.
     pub fn for_questions(&self) -> Self {
         let mut options = self.0.options.clone();
         // A quarter of the connection's window stays free, because QUIC grants new flow control
@@ -330,7 +331,8 @@ impl Endpoint {
         }))
     }
 
-    /// Presents each new identity, and each new slowdown, to the peers that connect from then on.
+    /// Applies each new identity, and each new slowdown factor, to the connections that peers open
+    /// from then on.
     fn follow_identity(&self, mut presented: Option<Identity>) {
         let mut changes = self.0.identity.subscribe();
         let mut slowdowns = self.0.slowdown.subscribe();
@@ -376,11 +378,11 @@ impl Endpoint {
         self.0.tracker.spawn(server.run(self.0.quic.clone()).boxed())
     }
 
-    /// Moves to a free port, which it returns, and lets go of the old one. Calls that others have
-    /// open with this endpoint end. Must be called inside the runtime that drives it.
+    /// Rebinds to a free port, releases the old port, and returns the new one. Incoming calls that
+    /// are in progress end. Must be called inside the runtime that drives this endpoint.
     ///
     /// # Errors
-    /// No socket can be had.
+    /// Fails if no socket can be opened.
     pub fn move_away(&self) -> io::Result<u16> {
         let any_port = SocketAddr::new(self.0.local_addr.ip(), 0);
         let socket = bind_socket(any_port)?;
@@ -416,8 +418,8 @@ impl Endpoint {
         }
     }
 
-    /// Opens a stream for an open method without showing a certificate. The peer's root must have
-    /// `root_digest`.
+    /// Opens a stream for a method that needs no authentication, without presenting a certificate.
+    /// The peer's root must have `root_digest`.
     pub(crate) async fn open_anonymous(
         &self,
         addr: SocketAddr,
@@ -452,8 +454,8 @@ impl Endpoint {
             let found = Box::new(peer);
             return Err(TransportError::WrongPeer { addr, expected, found });
         }
-        // With the small window of an unauthenticated peer, one answer that is not read would hold
-        // up all others.
+        // With the small window of an unauthenticated peer, one unread response would block all
+        // others.
         connection.set_receive_window(VarInt::from_u32(self.0.options.manager.window_bytes));
         let is_kept = self.0.options.keeps_managers && peer.role == NodeRole::Manager;
         Ok(Link {
@@ -504,8 +506,8 @@ impl Endpoint {
             .map_err(failed)
     }
 
-    /// How long a worker waits for a manager. If thousands gave up and dialled again, none of them
-    /// would be served.
+    /// Scales a timeout with which a worker waits for a manager. If thousands of workers timed out
+    /// and dialled again, none of them would be served.
     fn slowed(&self, time: Duration) -> Duration {
         let is_worker = self.0.identity.current().is_some_and(|own| own.role() == NodeRole::Worker);
         let slowdown = (*self.0.slowdown.borrow()).min(self.0.options.slowdown_max).max(1);
@@ -519,8 +521,8 @@ impl Endpoint {
         {
             return Ok(config.clone());
         }
-        // QUIC takes the shorter idle timeout of the two ends, so a worker leaves the choice to its
-        // peer, whose keep-alives fit that choice.
+        // QUIC uses the shorter idle timeout of the two ends. So a worker lets its peer choose the
+        // timeout, because the peer's keep-alives match that choice.
         let is_worker = identity.peer().role == NodeRole::Worker;
         let slowdown = if is_worker { self.0.options.slowdown_max } else { 1 };
         let config = self.client_config(tls::client(identity)?, slowdown)?;
@@ -648,8 +650,9 @@ fn random_secret() -> Result<[u8; 32], BindError> {
 /// Bytes of a connection id.
 const CONNECTION_ID_BYTES: usize = 8;
 
-/// Gives out random connection ids. quinn's own generator takes ids of a former process for foreign
-/// ones and stays silent; a restarted daemon has to answer them with a stateless reset.
+/// Generates random connection ids. quinn's own generator treats the ids of a previous process as
+/// foreign and ignores their packets, but a restarted daemon must respond to them with a stateless
+/// reset.
 #[derive(Debug)]
 struct RandomIds;
 

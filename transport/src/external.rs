@@ -23,7 +23,7 @@ use std::time::Duration;
 const DEADLINE: Duration = Duration::from_secs(3);
 /// Maximum bytes of an answer.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
-/// Maximum characters of a service's own words in an error.
+/// The maximum number of characters that an error quotes from a signing service's message.
 const COMPLAINT_CHARS_MAX: usize = 300;
 /// The options that go into a signing request.
 pub const OPTIONS: [&str; 2] = ["profile", "label"];
@@ -89,7 +89,8 @@ impl<'a> Url<'a> {
 pub struct Order<'a> {
     pub subject: &'a Subject,
     pub request: &'a SigningRequest,
-    /// The root that must sign it. The service's own certificate must lead to it too.
+    /// The root that must sign the certificate. The service's own certificate must chain to this
+    /// root too.
     pub root_der: &'a [u8],
     /// The identity that is presented to the CA.
     pub caller: Option<&'a Identity>,
@@ -101,8 +102,8 @@ pub struct Order<'a> {
 /// # Errors
 /// See [`ExternalError`].
 pub async fn sign(service: &ExternalCa, order: Order<'_>) -> Result<Vec<u8>, ExternalError> {
-    // A signing service copies the contents of a request, and anyone with a token can write a
-    // request.
+    // The request must contain nothing but the key, because a signing service copies a request's
+    // contents into the certificate, and anyone with a token can write a request.
     let request_der = order.request.bare_der().ok_or(ExternalError::Request)?;
     let Subject { node_id, role, cluster_id } = order.subject;
     let mut body = json!({
@@ -157,8 +158,8 @@ fn check(der: &[u8], order: &Order<'_>) -> Result<(), ExternalError> {
     }
     let validity = parsed.tbs_certificate.validity;
     let [from, until] = [validity.not_before, validity.not_after].map(|it| it.to_unix_duration());
-    // A node assumes that its certificate is backdated, and would renew one with a shorter life too
-    // late.
+    // A certificate with a shorter lifetime is rejected, because a node assumes that its
+    // certificate is backdated, and would renew it too late.
     if until.saturating_sub(from) < BACKDATE * 2 {
         return Err(ExternalError::Life);
     }

@@ -19,7 +19,7 @@ use std::time::Duration;
 const REOPEN_MIN: Duration = Duration::from_millis(50);
 const REOPEN_MAX: Duration = Duration::from_secs(2);
 
-/// Where the leader is, and what it must prove.
+/// The leader's address, and the identity that it must prove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leader {
     pub addr: SocketAddr,

@@ -71,7 +71,7 @@ impl IdentityFiles {
         Self { directory: directory.into(), held: Arc::default() }
     }
 
-    /// Whether there is a certificate, but its key is neither on disk nor held.
+    /// Whether there is a certificate, but its key is neither on disk nor in memory.
     pub fn lacks_key(&self) -> bool {
         self.directory.join(CERTIFICATE_FILE).exists() && matches!(self.load_key(), Ok(None))
     }
@@ -91,7 +91,7 @@ impl IdentityFiles {
         self.delete(KEY_FILE)
     }
 
-    /// Writes a key that is held back to its file.
+    /// Writes a key that was kept only in memory to its file.
     ///
     /// # Errors
     /// [`FilesError::Write`].
@@ -183,7 +183,8 @@ impl IdentityFiles {
         self.write(CERTIFICATE_FILE, &text)
     }
 
-    /// Forgets certificate and key: the node has left, and comes back as another one.
+    /// Deletes the certificate and the key. The node has left its cluster, and would rejoin as a
+    /// new node.
     ///
     /// # Errors
     /// [`FilesError::Write`].
@@ -193,8 +194,8 @@ impl IdentityFiles {
         self.delete(KEY_FILE)
     }
 
-    /// Forgets the certificate: a cluster that has given it out knows this node by its key when it
-    /// joins again.
+    /// Deletes only the certificate. If the node joins again, the cluster that issued the
+    /// certificate recognizes the node by its key.
     ///
     /// # Errors
     /// [`FilesError::Write`].

@@ -51,8 +51,8 @@ pub enum IdentityError {
     },
 }
 
-/// A node's private key, ECDSA P-256. A node is its key: it is made once, and every certificate is
-/// for it.
+/// A node's private key, ECDSA P-256. The key is the node's identity: it is generated once, and all
+/// of the node's certificates are issued for it.
 #[derive(Clone)]
 pub struct NodeKey(Arc<KeyPair>);
 
@@ -202,8 +202,8 @@ impl std::fmt::Debug for Identity {
 }
 
 impl Identity {
-    /// Puts together key, certificate and root. An expired certificate is accepted: it can still
-    /// ask for re-admission.
+    /// Combines a key, a certificate and a root. An expired certificate is accepted, because the
+    /// node can still request re-admission.
     ///
     /// # Errors
     /// Every [`IdentityError`] about certificates.
@@ -355,8 +355,8 @@ impl IdentityHandle {
         self.0.borrow().clone()
     }
 
-    /// New connections use `identity` from now on; open streams live on with the connection that
-    /// they have.
+    /// Replaces the identity. New connections use `identity`, and open streams continue on their
+    /// existing connections.
     pub fn swap(&self, identity: Option<Identity>) {
         self.0.send_replace(identity);
     }

@@ -31,7 +31,8 @@ pub enum JoinError {
          root certificate: get a new one with `shoal join-token`"
     )]
     ForeignToken,
-    /// The answer names another root than the token, or than before.
+    /// The response contains a different root than the token specifies, or than the node trusted
+    /// before.
     #[error("the manager at {addr} answered with a certificate from another cluster")]
     WrongRoot { addr: SocketAddr },
 }
@@ -39,7 +40,8 @@ pub enum JoinError {
 /// A [`Connector`] that also works for a node without a valid certificate.
 #[async_trait]
 pub trait AnonymousConnector: Connector {
-    /// Opens a stream for an open method. The peer's root must have `root_digest`.
+    /// Opens a stream for a method that needs no authentication. The peer's root must have
+    /// `root_digest`.
     ///
     /// # Errors
     /// See [`TransportError`]; nothing has been sent then.
@@ -67,8 +69,8 @@ impl AnonymousConnector for Endpoint {
 
 /// Exchanges a join token for a certificate.
 ///
-/// The manager's certificate is verified against the root whose digest the token carries before the
-/// secret is sent.
+/// Before the secret is sent, the manager's certificate is verified against the root whose digest
+/// is in the token.
 ///
 /// # Errors
 /// See [`JoinError`]. A remote error says what is wrong with the token.
@@ -98,8 +100,8 @@ pub async fn join(
     Ok((identity, response))
 }
 
-/// Whether the node at `addr` shows another root than the token names. The token is neither sent
-/// nor used up.
+/// Whether the node at `addr` presents a different root than the token specifies. The token is
+/// neither sent nor used up.
 pub async fn is_foreign(
     connector: &dyn AnonymousConnector,
     addr: SocketAddr,
@@ -110,7 +112,7 @@ pub async fn is_foreign(
     opened.is_err_and(|err| is_unknown_root(&err))
 }
 
-/// This side has ended the handshake, because it does not know the peer's root.
+/// Whether this side aborted the handshake because it does not trust the peer's root.
 fn is_unknown_root(error: &TransportError) -> bool {
     let alert = TransportErrorCode::crypto(u8::from(AlertDescription::UnknownCA));
     matches!(
@@ -120,7 +122,8 @@ fn is_unknown_root(error: &TransportError) -> bool {
     )
 }
 
-/// Asks for a new certificate for a node whose old one has expired; the key proves who it is.
+/// Requests a new certificate for a node whose certificate has expired. The node's key proves its
+/// identity.
 ///
 /// # Errors
 /// See [`JoinError`].
@@ -143,7 +146,7 @@ pub async fn readmit(
     Ok((accept(addr, old.key(), &digests(old), &response)?, response))
 }
 
-/// Asks for a new certificate while the old one is good.
+/// Requests a new certificate while the current one is still valid.
 ///
 /// # Errors
 /// See [`JoinError`].
@@ -177,8 +180,8 @@ fn digests(identity: &Identity) -> Vec<[u8; 32]> {
     identity.roots().map(sha256).collect()
 }
 
-/// Accepts a certificate only along with a root that is `known`. That does not hinder a root
-/// rotation, each step of which keeps one of the previous roots.
+/// Accepts a certificate only if it comes with a root that is `known`. This does not prevent a root
+/// rotation, because each step of a rotation keeps one of the previous roots.
 fn accept(
     addr: SocketAddr,
     key: &NodeKey,

@@ -34,7 +34,7 @@
 //!
 //! * The server checks the caller against [`shoal_model::rpc::Method::access`] before a handler
 //!   sees a byte, and again for every frame ([`Caller`]).
-//! * Rights belong to a key, and the handler says which rights a key has at the moment. A
+//! * Rights are tied to a key, and the handler reports which rights a key currently has. A
 //!   connection that loses any of its rights is closed.
 //! * The frames of one worker share one budget of memory, however many connections it opens.
 //! * A peer without a certificate of the cluster may only call `Join` and `Readmit`. Apart from

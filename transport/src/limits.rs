@@ -10,7 +10,8 @@ use tokio::time::Instant;
 /// Maximum bytes of one frame: 32 MiB. Larger things travel in several frames.
 pub const FRAME_BYTES_MAX: usize = 32 << 20;
 
-/// Maximum bytes of one frame from a worker: 5 MiB. Its list of images is the longest.
+/// The maximum size of one frame from a worker: 5 MiB. A worker's largest message is its list of
+/// images.
 pub const WORKER_FRAME_BYTES_MAX: usize = 5 << 20;
 
 /// Maximum bytes of one frame from a peer that is not a node: 64 KiB.
@@ -27,7 +28,8 @@ const UNAUTHENTICATED_BUDGET_BYTES: usize = 256 << 10;
 /// within it.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The slowest link that is waited for. Distance and loss make a link slow, however wide it is.
+/// The slowest link speed that timeouts allow for. Latency and packet loss can make a link slow,
+/// whatever its bandwidth.
 const SLOWEST_BYTES_PER_SECOND: usize = 16 << 10;
 
 /// The time that this many bytes take on the slowest link. Add it to the deadline of any message
@@ -36,8 +38,8 @@ pub const fn travel_time(bytes: usize) -> Duration {
     Duration::from_secs((bytes / SLOWEST_BYTES_PER_SECOND) as u64)
 }
 
-/// The memory that one peer may occupy, over all of its calls. Nothing waits for it: a call that
-/// finds it used up fails, so a long frame never holds up a heartbeat.
+/// The memory that one peer may use across all of its calls. A call never waits for the budget, but
+/// fails if it is used up, so a large frame never delays a heartbeat.
 #[derive(Debug, Clone)]
 pub(crate) struct Budget {
     bytes: Arc<Semaphore>,
@@ -66,12 +68,12 @@ impl Budget {
 /// What a peer may do at this moment.
 pub(crate) struct Permissions {
     pub(crate) rights: Access,
-    /// The memory budget for the peer's frames. A manager has none, because it could do far worse
-    /// than to use memory.
+    /// The memory budget for the peer's frames. A manager is not limited, because it could do far
+    /// more harm than using up memory.
     pub(crate) budget: Option<Budget>,
 }
 
-/// Why a frame is not taken.
+/// Why a frame is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LimitError {
     #[error("the peer has lost the right to this call")]
@@ -119,7 +121,7 @@ impl CallLimits {
         Self { deadline: None, ..Self::for_request(Access::Node, permissions) }
     }
 
-    /// When waiting for more bytes ends. `None` between two frames.
+    /// Returns the deadline for receiving more bytes, or `None` between two frames.
     pub(crate) fn deadline(&mut self, is_inside_frame: bool) -> Option<Instant> {
         if !self.is_announced {
             self.held = None;

@@ -38,8 +38,8 @@ pub struct Link {
 }
 
 impl Link {
-    /// Also takes `https://`, `tcp://` or no scheme. `None` for anything else, such as a link that
-    /// was cut short.
+    /// Parses a link. Also accepts `https://`, `tcp://` or no scheme. Returns `None` for anything
+    /// else, such as a truncated link.
     pub fn parse(text: &str) -> Option<Self> {
         let (scheme, rest) = text.trim().split_once("://").unwrap_or(("shoal", text.trim()));
         let usual_port = match scheme {

@@ -1,7 +1,7 @@
 //! Outgoing connections: one per address, dialled by one caller at a time.
 //!
-//! A connection that carries no calls is closed after a while. Its keep-alives would wake both
-//! nodes for ever.
+//! A connection that carries no calls is closed after a while. Otherwise its keep-alives would wake
+//! both nodes forever.
 
 use crate::identity::{Identity, PeerIdentity};
 use crate::limits::Budget;
@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// Slots kept before those without a live connection are forgotten.
+/// Once the pool has this many slots, the slots without a live connection are removed.
 const SLOTS_SWEPT_FROM: usize = 1024;
 
 /// An established connection.
@@ -27,7 +27,7 @@ const SLOTS_SWEPT_FROM: usize = 1024;
 pub(crate) struct Link {
     pub(crate) connection: Connection,
     pub(crate) peer: PeerIdentity,
-    /// The identity of this node that the peer was shown.
+    /// The identity that this node presented to the peer.
     pub(crate) shown: Identity,
     /// The memory budget for the peer's answers, if it is a worker.
     pub(crate) budget: Option<Budget>,
@@ -44,7 +44,7 @@ impl Link {
     }
 }
 
-/// A half of a call, with something that counts it for as long as it exists.
+/// One half of a call, with a guard that counts it as a user for as long as it exists.
 pub(crate) struct InUse<T, U = Arc<()>> {
     pub(crate) half: T,
     pub(crate) _user: U,
@@ -88,7 +88,8 @@ struct Slot {
 #[derive(Debug, Default)]
 struct SlotState {
     link: Option<Link>,
-    /// Datagrams received when the count last changed, and when that was noticed.
+    /// The number of datagrams received when that number last changed, and the time when the change
+    /// was noticed.
     last_received: Option<(u64, Instant)>,
     failure: Option<(Instant, TransportError)>,
 }
@@ -100,13 +101,13 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    /// The connection to `addr`, dialled with `dial` if there is none that was shown `identity` and
-    /// is alive.
+    /// Returns a live connection to `addr` on which `identity` was presented. If there is none,
+    /// dials one with `dial`.
     ///
-    /// Callers that wait for the same dial share its result, failure included. A connection on
-    /// which nothing was heard for `silence_max` is left to its streams, and a new one is dialled:
-    /// the peer may have been cut off and be back, long before the old connection's retransmission
-    /// timer tries again.
+    /// Callers that wait for the same dial share its result, including a failure. If a connection
+    /// has received nothing for `silence_max`, it is kept only for its existing streams, and a new
+    /// one is dialled. The reason is that a peer that was cut off may be back long before the old
+    /// connection's retransmission timer fires again.
     pub(crate) async fn link<F>(
         &self,
         addr: SocketAddr,
@@ -178,9 +179,9 @@ impl Pool {
     }
 }
 
-/// Takes a link out of its slot once it has no user and has sent nothing of a call for
-/// `unused_max`. That closes its connection. A link that is in use must stay: the next call would
-/// dial another, and a peer limits their number.
+/// Removes a link from its slot once it has no user and has sent no call data for `unused_max`.
+/// That closes its connection. A link that is in use must stay, because the next call would dial
+/// another connection, and a peer limits the number of connections.
 async fn close_when_unused(slot: Weak<Slot>, users: Weak<()>, unused_max: Duration) {
     let mut frames_before = None;
     loop {

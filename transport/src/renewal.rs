@@ -12,7 +12,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-/// Longest wait between two looks at the wall clock, which may be set while the loop waits.
+/// The longest interval between two readings of the wall clock, which may be adjusted while the
+/// loop waits.
 const LOOK_PERIOD: Duration = Duration::from_secs(60);
 
 /// Wait after the first failed attempt; doubles up to [`RETRY_DELAY_MAX`].
@@ -21,16 +22,18 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 /// Longest wait between two attempts.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// Shortest time between two automatic renewals: a node whose clock is far ahead must not spin.
+/// The shortest time between two automatic renewals, so that a node whose clock is far ahead does
+/// not renew in a tight loop.
 const RENEWAL_PERIOD_MIN: Duration = Duration::from_secs(60);
 
-/// The earliest part of a certificate's life at which it is renewed.
+/// The earliest point in a certificate's lifetime at which it is renewed, as a fraction.
 const RENEW_FROM: f64 = 0.5;
 
 /// The latest point in a certificate's lifetime at which renewal begins, as a fraction.
 const RENEW_UNTIL: f64 = 0.8;
 
-/// Asks a running renewal loop for a new certificate at once: the node's role has changed.
+/// Asks a running renewal loop to get a new certificate at once, for when the node's role has
+/// changed.
 #[derive(Debug, Clone, Default)]
 pub struct RenewalHandle(Arc<Notify>);
 
@@ -96,8 +99,8 @@ where
     }
 }
 
-/// Waits for both `due` and `not_before`, or for a request; false when the identity has changed
-/// meanwhile.
+/// Waits until both `due` and `not_before` have passed, or a renewal is requested. Returns false if
+/// the identity has changed meanwhile.
 async fn wait_until<C: Fn() -> Timestamp, R>(
     context: &RenewalContext<C, R>,
     changes: &mut tokio::sync::watch::Receiver<Option<Identity>>,
@@ -130,8 +133,8 @@ where
         match renew(old).await {
             Ok(new) => {
                 if let Err(err) = context.files.store(&new) {
-                    // The new certificate is good for this process; after a restart the old one is
-                    // used.
+                    // This process can still use the new certificate. After a restart, the old one
+                    // is used again.
                     error!(
                         err = &err as &dyn std::error::Error,
                         "failed to store the renewed certificate"

@@ -71,8 +71,8 @@ impl RootPublicKey {
         if is_known { Ok(Self(info)) } else { Err(X509Error::RootKey) }
     }
 
-    /// Checks that this key has signed `certificate`. A key never passes for one of another kind:
-    /// their encodings differ.
+    /// Checks that this key has signed `certificate`. A key can't be mistaken for a key of another
+    /// type, because their encodings differ.
     pub(crate) fn verify(&self, certificate: &Certificate) -> Result<(), X509Error> {
         let algorithm: &'static dyn VerificationAlgorithm =
             match certificate.signature_algorithm.oid {

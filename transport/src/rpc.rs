@@ -22,8 +22,8 @@ pub enum Expect {
     AnyManager,
     /// A node of the cluster.
     AnyNode,
-    /// The node with this id and, where it is known, this key. A former manager can sign a
-    /// certificate for any id.
+    /// The node with this id and, if it is known, this key. The key matters because a former
+    /// manager can sign a certificate for any id.
     Node(NodeId, Option<KeyDigest>),
 }
 
@@ -33,8 +33,8 @@ impl Expect {
         Self::Node(manager.node_id, manager.key)
     }
 
-    /// A manager at the address of this entry of a node's list: any one, unless the entry has a
-    /// key.
+    /// Returns the expected peer for an entry in a node's list of managers: any manager, unless the
+    /// entry includes a key.
     pub const fn listed(manager: &ManagerPeer) -> Self {
         if manager.key.is_some() { Self::exactly(manager) } else { Self::AnyManager }
     }
@@ -65,9 +65,9 @@ impl std::fmt::Display for Expect {
 /// The other end of a call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
-    /// Where the call comes from. Never an identity.
+    /// The caller's address. It must never be treated as an identity.
     pub addr: SocketAddr,
-    /// The identity in its certificate; `None` only for open methods.
+    /// The identity in the peer's certificate. `None` only for methods that need no authentication.
     pub identity: Option<PeerIdentity>,
 }
 
@@ -111,7 +111,7 @@ pub enum TransportError {
     /// The certificate at that address does not identify the peer.
     #[error("the certificate of {addr} does not name a node")]
     UnreadablePeer { addr: SocketAddr },
-    /// A connection below failed (other implementations of [`Connector`]).
+    /// An underlying connection failed. Used by other implementations of [`Connector`].
     #[error("failed to connect to {addr}")]
     Io {
         addr: SocketAddr,
@@ -128,12 +128,12 @@ pub trait Connector: Send + Sync + 'static {
         crate::identity::IdentityHandle::new(None)
     }
 
-    /// Takes the cluster's [`shoal_model::Cluster::slowdown`], by which a worker waits longer for
-    /// managers.
+    /// Sets the cluster's [`shoal_model::Cluster::slowdown`], the factor by which a worker extends
+    /// its timeouts for managers.
     fn set_slowdown(&self, _slowdown: u32) {}
 
-    /// Opens a stream for one call of `method`. The first frame must be sent before the peer learns
-    /// of it.
+    /// Opens a stream for one call of `method`. The peer learns of the stream only when the first
+    /// frame is sent.
     ///
     /// # Errors
     /// See [`TransportError`]; nothing has been executed then.
@@ -151,9 +151,9 @@ pub trait RpcHandler: Send + Sync + 'static {
     /// Serves one call. The access table was checked already.
     async fn handle(&self, peer: Peer, method: Method, stream: RpcStream);
 
-    /// The rights of a peer with a valid certificate, according to this node's newest knowledge of
-    /// its id and key. The role in the certificate caps them. This is asked for every frame, also
-    /// on Raft's thread, so it must not block.
+    /// Returns the rights of a peer with a valid certificate, according to this node's latest
+    /// knowledge of the peer's id and key. The role in the certificate is an upper limit. This is
+    /// called for every frame, including on Raft's thread, so it must not block.
     fn rights(&self, caller: &PeerIdentity) -> Access;
 
     /// False if [`Self::rights`] grants [`Access::Node`] without knowing the key. Such callers
@@ -162,14 +162,14 @@ pub trait RpcHandler: Send + Sync + 'static {
         true
     }
 
-    /// The cluster's [`shoal_model::Cluster::slowdown`]. It stretches the timeouts of workers'
-    /// connections. After a change, the older ones are closed bit by bit.
+    /// The cluster's [`shoal_model::Cluster::slowdown`]. It extends the timeouts of workers'
+    /// connections. After a change, existing connections are closed gradually.
     fn slowdown(&self) -> u32 {
         1
     }
 
-    /// Ends once [`Self::rights`] may answer differently than at the time of this call, for a
-    /// caller who has `held`.
+    /// Resolves once the result of [`Self::rights`] may have changed since this call, for a caller
+    /// whose current rights are `held`.
     fn rights_changed(&self, _held: Access) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }

@@ -1,7 +1,8 @@
 //! The sending half of a call, whose writes fail as soon as the peer has stopped reading.
 //!
-//! quinn never wakes a writer whose stream is stopped while both its own window and that of its
-//! connection are full. So a write that has to wait also watches for the stop.
+//! quinn never wakes a writer whose stream is stopped while both the stream's window and the
+//! connection's window are full. So a write that has to wait also watches for the peer to stop the
+//! stream.
 
 use quinn::{SendStream, StoppedError, VarInt, WriteError};
 use std::io;

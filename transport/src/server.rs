@@ -25,8 +25,8 @@ use tracing::{debug, info, warn};
 /// Maximum number of incoming connections.
 const CONNECTIONS_MAX: usize = 16_384;
 
-/// Maximum number of connections of peers without a certificate, and again of those whose key is
-/// not a node's.
+/// The maximum number of connections from peers without a certificate. The same limit applies
+/// separately to peers whose key is not a node's.
 const UNAUTHENTICATED_PEERS_MAX: usize = 64;
 
 /// With this many concurrent handshakes or more, a caller must prove that it can receive at its
@@ -44,8 +44,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// answer.
 const UNAUTHENTICATED_LIFETIME: Duration = Duration::from_secs(30);
 
-/// The connection of a peer that has lost rights stays open this long, so that it can be told, and
-/// renew its certificate. No frame is taken meanwhile that needs those rights.
+/// The connection of a peer that has lost rights stays open this long, so that the peer can be
+/// notified and renew its certificate. Meanwhile, no frame that needs those rights is accepted.
 const REVOCATION_GRACE: Duration = Duration::from_millis(200);
 
 /// Maximum number of concurrent streams of a peer that is not known to be a node.
@@ -58,17 +58,18 @@ pub(crate) const ANONYMOUS_WINDOW_BYTES: u32 = 64 << 10;
 /// its first bytes, which are the header.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Least time between two log lines about the same kind of refusal.
+/// The minimum time between two log lines about the same kind of refusal.
 const REPORT_PERIOD: Duration = Duration::from_secs(60);
 
-/// The handler is asked for the slowdown before each handshake, and at least this often.
+/// The slowdown factor is read from the handler before each handshake, and at least this often.
 const SLOWDOWN_PERIOD: Duration = Duration::from_secs(10);
 
-/// After a change of the slowdown, workers' connections are closed within this time, so that they
-/// don't all dial at once.
+/// After the slowdown factor changes, the closing of workers' connections is spread over this time,
+/// so that the workers don't all reconnect at once.
 const RENEWAL_SPREAD: Duration = Duration::from_secs(20);
 
-/// Sent to a peer with a certificate: its handshake is complete, calls are accepted.
+/// Sent to a peer with a certificate, to confirm that its handshake is complete and that its calls
+/// are accepted.
 pub(crate) const GREETING: &[u8] = &[1];
 
 /// Limits for one connection of a node.
@@ -105,7 +106,8 @@ pub(crate) struct Server {
     refusals: ThrottledCounter,
 }
 
-/// Counts an event that peers can cause at will, so that they cannot fill the log.
+/// Counts an event that peers can trigger at will, and rate-limits its log lines so that peers
+/// can't flood the log.
 #[derive(Default)]
 struct ThrottledCounter(Mutex<(u64, Option<Instant>)>);
 
@@ -171,8 +173,8 @@ impl Server {
             let present = self.handler.slowdown();
             self.slowdown.send_if_modified(|known| std::mem::replace(known, present) != present);
             let Ok(incoming) = dial else { continue };
-            // When thousands dial at once, Raft's messages on this thread get their turn between
-            // two handshakes.
+            // Yields between handshakes, so that Raft's messages on this thread are still handled
+            // when thousands of peers dial at once.
             tokio::task::yield_now().await;
             let ip = canonical(incoming.remote_address()).ip();
             let handshakes = self.handshakes.count();
@@ -206,7 +208,8 @@ impl Server {
         };
         let cluster_id = own.borrow().as_ref().map(|own| own.cluster_id());
         match peer_identity(&connection) {
-            // A user may have given two clusters the same root.
+            // The cluster id is checked too, because a user may have given two clusters the same
+            // root.
             Ok(Some(identity)) if Some(identity.cluster_id) != cluster_id => {
                 debug!(%addr, "peer belongs to another cluster");
                 close(&connection);
@@ -354,7 +357,7 @@ impl Server {
         mut send: SendStream,
         mut recv: RecvStream,
     ) {
-        // A peer may have moved since it connected.
+        // The peer's address may have changed since it connected.
         let addr = canonical(connection.remote_address());
         let header = tokio::time::timeout(HEADER_TIMEOUT, read_header(&mut recv)).await;
         let refused = match header {
@@ -370,21 +373,21 @@ impl Server {
         match caller.identity() {
             Some(identity) => {
                 if let Some(total) = self.refusals.count() {
-                    // Not a warning: the leader calls each new manager a moment before that one is
-                    // ready.
+                    // This is not logged as a warning, because the leader calls each new manager a
+                    // moment before that manager is ready.
                     info!(%addr, node_id = %identity.node_id, reason = %refused, total, "call refused");
                 }
                 refuse(&mut send, &mut recv, refused);
             }
-            // A peer without a certificate learns nothing, not even why.
+            // A peer without a certificate is told nothing, not even why the call was refused.
             None => close(connection),
         }
     }
 }
 
-/// Notifies the peer that its certificate was accepted. A QUIC client considers its side of the
-/// handshake complete before the server has seen the certificate, so without this its first call
-/// would find out.
+/// Notifies the peer that its certificate was accepted. A QUIC client considers its handshake
+/// complete before the server has seen the certificate. Without this notice, the client would learn
+/// of a rejection only on its first call.
 async fn greet(connection: &Connection) -> std::io::Result<()> {
     let mut greeting = connection.open_uni().await?;
     greeting.write_all(GREETING).await?;
@@ -393,8 +396,8 @@ async fn greet(connection: &Connection) -> std::io::Result<()> {
 
 fn refuse(send: &mut SendStream, recv: &mut RecvStream, refused: Refused) {
     let code = VarInt::from_u32(refused.code());
-    // Both fail only when the peer has closed that direction already, and then it does not wait for
-    // the answer.
+    // Both calls fail only if the peer has already closed that direction, in which case it is not
+    // waiting for the response.
     if send.reset(code).is_err() || recv.stop(code).is_err() {
         debug!("peer abandoned a refused call");
     }
@@ -409,17 +412,17 @@ fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
 
-/// Returns a random while after the slowdown has changed. The connection must then be replaced,
-/// because QUIC fixes its timeouts in the handshake.
+/// Returns after the slowdown factor has changed, with a random delay. The connection must then be
+/// replaced, because QUIC fixes its timeouts in the handshake.
 async fn outlives_its_timeouts(mut slowdown: watch::Receiver<u32>) {
     if slowdown.changed().await.is_ok() {
         tokio::time::sleep(RENEWAL_SPREAD.mul_f64(rand::random())).await;
     }
 }
 
-/// Ends when the root of the peer's certificate is retired. A certificate is otherwise checked only
-/// in the handshake, so someone with a stolen key could keep a connection open through a rotation.
-/// Honest peers dial again.
+/// Returns when the root of the peer's certificate is retired. A certificate is otherwise checked
+/// only in the handshake, so someone with a stolen key could keep a connection open through a
+/// rotation. Legitimate peers simply reconnect.
 async fn loses_its_root(
     connection: &Connection,
     mut own: watch::Receiver<Option<Identity>>,

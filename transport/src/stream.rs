@@ -21,11 +21,11 @@ pub const TRANSPORT_VERSION: u8 = 1;
 /// Bytes of a stream's header: version, method number.
 pub const HEADER_BYTES: usize = 3;
 
-/// A send buffer that has grown past this is given back after use.
+/// A send buffer that has grown beyond this size is freed after use.
 const BUFFER_KEPT_BYTES_MAX: usize = 1 << 20;
 
 const LENGTH_BYTES: usize = 4;
-/// The initial size of the read buffer. A stream that waits holds no more than that.
+/// The initial size of the read buffer. An idle stream uses no more than this.
 const READ_BYTES_MIN: usize = 1 << 10;
 /// The size of the read buffer while a longer frame arrives.
 const READ_BYTES_MAX: usize = 64 << 10;
@@ -36,8 +36,8 @@ pub type ReadHalf = Box<dyn AsyncRead + Send + Sync + Unpin>;
 /// The half of a byte stream that is written.
 pub type WriteHalf = Box<dyn AsyncWrite + Send + Sync + Unpin>;
 
-/// Why the peer refuses a call, sent as the code of a stream reset: there is nothing else in it to
-/// read.
+/// Why the peer refuses a call. It is sent as the error code of a stream reset, which carries no
+/// other data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
 pub enum Refused {
     /// The caller's rights do not allow it.
@@ -91,10 +91,10 @@ pub enum StreamError {
     /// The peer refused the call.
     #[error(transparent)]
     Refused(#[from] Refused),
-    /// The peer has gone beyond what it is allowed.
+    /// The peer has exceeded one of its limits.
     #[error(transparent)]
     LimitError(#[from] LimitError),
-    /// The connection is gone, or the peer has let go of the stream.
+    /// The connection is gone, or the peer has dropped the stream.
     #[error("the connection was lost")]
     Lost(#[source] io::Error),
 }
@@ -129,7 +129,7 @@ pub struct RpcSender {
 pub struct RpcReceiver {
     read: ReadHalf,
     buffer: BytesMut,
-    /// The limits on incoming frames. The answers of a manager have none.
+    /// The limits on incoming frames. Responses from a manager have no limits.
     limits: Option<CallLimits>,
     bytes_received: u64,
 }
@@ -255,13 +255,13 @@ impl RpcStream {
         self.sender.finish().await
     }
 
-    /// Both directions, to be used apart.
+    /// Splits the stream into its sending and receiving halves.
     pub fn split(self) -> (RpcSender, RpcReceiver) {
         (self.sender, self.receiver)
     }
 
-    /// The byte streams below, for bodies that are not frames. Bytes that were read ahead come
-    /// first.
+    /// Returns the underlying byte streams, for bodies that are not frames. Bytes that were already
+    /// buffered are read first.
     ///
     /// # Errors
     /// [`StreamError::Lost`].
@@ -308,8 +308,8 @@ impl RpcSender {
         self.flush().await
     }
 
-    /// Sends one frame, for which the peer has `patience` plus the frame's [`travel_time`]. Returns
-    /// that time, because the frame may be on its way for so long.
+    /// Sends one frame, with a timeout of `patience` plus the frame's [`travel_time`]. Returns the
+    /// travel time, because the frame may be in transit for that long.
     ///
     /// # Errors
     /// As [`RpcStream::send`].
@@ -379,8 +379,8 @@ impl RpcReceiver {
         self.recv_noting(|| {}).await
     }
 
-    /// As [`Self::recv`], and calls `on_part` whenever it has to read more of a frame that has
-    /// begun to arrive.
+    /// Like [`Self::recv`], but calls `on_part` whenever it has to read more of a partially
+    /// received frame.
     ///
     /// # Errors
     /// As [`RpcStream::recv`].
@@ -405,8 +405,8 @@ impl RpcReceiver {
         value.map(Some)
     }
 
-    /// How many bytes have been read, including those of a frame that is not complete yet. A slow
-    /// link differs from a silent peer in that this number grows.
+    /// Returns the number of bytes read so far, including those of an incomplete frame. The number
+    /// keeps growing on a slow link, but not if the peer is unresponsive.
     pub fn bytes_received(&self) -> u64 {
         self.bytes_received
     }
@@ -420,7 +420,8 @@ impl RpcReceiver {
             if let Some(bytes) = self.open_frame()? {
                 return Ok(Some(bytes));
             }
-            // The buffer grows with the data received, never with a length field's claim.
+            // The buffer grows with the data actually received, never based on the untrusted length
+            // field.
             let arrived = self.buffer.len();
             if arrived > 0 {
                 on_part();
@@ -440,7 +441,7 @@ impl RpcReceiver {
         }
     }
 
-    /// Takes the length off a frame that has arrived in whole.
+    /// Consumes the length prefix of a frame that has arrived completely.
     fn open_frame(&mut self) -> Result<Option<usize>, StreamError> {
         let Some(length) = self.buffer.first_chunk::<LENGTH_BYTES>() else {
             return Ok(None);

@@ -1,9 +1,9 @@
 //! quinn's runtime for tokio, except that a timer which was postponed no longer wakes its thread at
 //! the old time.
 //!
-//! A connection postpones its timer for each packet that is acknowledged. tokio leaves a postponed
-//! timer where it is, and moves it only when the old time has come. On a quiet connection, that
-//! costs more wake-ups than the packets do.
+//! A connection postpones its timer for each packet that is acknowledged. tokio does not reschedule
+//! a postponed timer until its old deadline arrives, which wakes the thread. On a quiet connection,
+//! that causes more wake-ups than the packets do.
 
 use quinn::{AsyncTimer, AsyncUdpSocket, TokioRuntime};
 use std::io;
@@ -39,7 +39,7 @@ impl quinn::Runtime for QuietRuntime {
 struct Timer(Pin<Box<Sleep>>);
 
 impl AsyncTimer for Timer {
-    /// The new timer knows no waker yet, but quinn polls it right afterwards.
+    /// The new timer has no waker yet, but quinn polls it right afterwards.
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
         self.0.set(sleep_until(at.into()));
     }

@@ -3,9 +3,9 @@
 //! A resumed session would skip the check of the peer's certificate, so tickets are neither issued
 //! nor accepted.
 //!
-//! A node's certificate that is not valid yet is accepted. The cluster never dates one ahead on
-//! purpose, so it only shows that a clock is wrong. Refusing it would cut nodes off, and their
-//! tasks would be stopped.
+//! A node certificate that is not valid yet is accepted. The cluster never post-dates a certificate
+//! on purpose, so such a certificate only means that a clock is wrong. Rejecting it would cut nodes
+//! off, and their tasks would be stopped.
 
 use crate::identity::Identity;
 use crate::x509::sha256;
@@ -47,8 +47,8 @@ pub(crate) fn is_other_protocol(err: &quinn::ConnectionError) -> bool {
 )]
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
-    // With P-384 on offer, rustls would insist on it, and a handshake would cost more than ten
-    // times as much.
+    // The P-384 key exchange is removed, because rustls would insist on it if it were offered, and
+    // a handshake would cost more than ten times as much.
     provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
     Arc::new(provider)
 }
@@ -148,8 +148,8 @@ pub(crate) fn check_chain(
     })
 }
 
-/// Runs `verify` for the time `now`. If the certificate is not valid yet, it runs again for the
-/// start of its life.
+/// Runs `verify` for the time `now`. If the certificate is not valid yet, runs it again for the
+/// start of the certificate's validity.
 fn now_or_once_valid<T>(
     now: UnixTime,
     verify: impl Fn(UnixTime) -> Result<T, Error>,

@@ -31,7 +31,7 @@ pub enum ParseTokenError {
          the cluster"
     )]
     UnknownVersion,
-    /// Cut off, or with something added.
+    /// The token is truncated, or has extra characters.
     #[error(
         "the join token is incomplete or damaged: copy the whole token that `shoal join-token` prints"
     )]
@@ -48,7 +48,7 @@ pub struct JoinToken {
 }
 
 impl JoinToken {
-    /// A new secret half, made from 128 random bits of the caller.
+    /// Builds the secret part of a new token from 128 random bits that the caller supplies.
     pub fn secret_from_bits(bits: u128) -> Redacted<String> {
         Redacted(shoal_model::TaskId::from_bits(bits).to_string())
     }

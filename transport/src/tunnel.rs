@@ -1,11 +1,12 @@
 //! Carries a connection between a client and a task's node. The manager in between only passes the
 //! bytes on.
 //!
-//! The protocol is symmetric. A frame begins with a number of four bytes, big endian: `END`,
-//! `TAKEN`, or the length of the data that follows. A direction ends only with `END`, so a broken
-//! connection never looks like the end of the data. A sender waits when `WINDOW_FRAMES` are not yet
-//! `TAKEN`, so a slow reader holds up nothing but its own tunnel. `END` is `TAKEN` too, and only
-//! then has a direction arrived whole. This format is frozen, like all others between nodes.
+//! The protocol is symmetric. Each frame begins with a four-byte big-endian number: `END`, `TAKEN`
+//! (an acknowledgement), or the length of the data that follows. A direction ends only with `END`,
+//! so a broken connection never looks like the end of the data. A sender waits while
+//! `WINDOW_FRAMES` frames are unacknowledged, so a slow reader blocks only its own tunnel. `END` is
+//! acknowledged too, and only then is a direction known to be completely delivered. This format is
+//! frozen, like all others between nodes.
 
 use futures_util::future::BoxFuture;
 use std::io;
@@ -21,7 +22,7 @@ const TAKEN: u32 = u32::MAX;
 const HEAD_BYTES: usize = 4;
 const FRAME_BYTES_MAX: usize = 32 << 10;
 const WINDOW_FRAMES: usize = 16;
-/// How long one end of a tunnel that is over waits for the rest.
+/// How long one end of a finished tunnel waits for the remaining frames.
 pub const LINGER_MAX: Duration = Duration::from_secs(10);
 
 /// A connection of any kind.
@@ -32,11 +33,12 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 type Carrier = Box<dyn Connection>;
 type Plain<'a> = &'a mut dyn Connection;
 
-/// Joins `plain` to the other end of `carrier`, until both directions have arrived whole.
+/// Relays data between `plain` and the other end of `carrier`, until both directions are completely
+/// delivered.
 ///
 /// # Errors
 /// The carrier or `plain` failed. The caller must notify its peer, because the received data may be
-/// incomplete. `BrokenPipe` means that not all of the data was taken.
+/// incomplete. `BrokenPipe` means that not all of the data was accepted.
 pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>> {
     Box::pin(async move {
         let (source, sink) = tokio::io::split(plain);
@@ -95,7 +97,8 @@ pub fn relay(plain: Plain<'_>, carrier: Carrier) -> BoxFuture<'_, io::Result<()>
     })
 }
 
-/// Reads until the peer hangs up or breaks the rules. Returns whether it has sent its end before.
+/// Reads until the peer disconnects or violates the protocol. Returns whether the peer had sent
+/// `END` before that.
 async fn receive(
     mut from_peer: ReadHalf<Carrier>,
     queue: mpsc::Sender<Vec<u8>>,

@@ -1,8 +1,8 @@
 //! Shares a bounded number of connection slots among unauthenticated peers, at the control port and
 //! at the access port.
 //!
-//! An address may use any free slot, since many machines can sit behind one. Once the slots run
-//! out, the address that holds the most gives one up. All addresses of an IPv6 /64 count as one,
+//! An address may use any free slot, since many machines can sit behind one address. Once the slots
+//! run out, the address with the most slots loses one. All addresses of an IPv6 /64 count as one,
 //! because one machine can use them all.
 
 use parking_lot::{Mutex, MutexGuard};
@@ -13,11 +13,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// A peer that has made a call is protected for this long, and then counts as silent again. A join
-/// takes only milliseconds.
+/// A peer that has made a call is protected from eviction for this long, and then counts as idle
+/// again. A join takes only milliseconds.
 const CALL_GRACE: Duration = Duration::from_secs(2);
 
-/// The peers that hold places.
+/// The peers that occupy connection slots.
 #[derive(Default)]
 pub struct Unauthenticated(Mutex<Table>);
 
@@ -43,7 +43,7 @@ pub struct PeerGuard<'a> {
 }
 
 impl Unauthenticated {
-    /// Gives a place to a peer, even if none is free.
+    /// Gives a peer a connection slot, even if none is free.
     pub fn enter(&self, ip: IpAddr) -> PeerGuard<'_> {
         let (ip, mut table) = (origin(ip), self.lock());
         table.tickets += 1;
@@ -57,19 +57,20 @@ impl Unauthenticated {
         self.lock().peers.len()
     }
 
-    /// Whether `ip` may have one more of `places`. The second half is kept for addresses that hold
-    /// few.
+    /// Whether `ip` may have one more slot, out of `places` in total. The second half of the slots
+    /// is reserved for addresses that have few.
     pub(crate) fn has_space_for(&self, ip: IpAddr, places: usize) -> bool {
         let (ip, peers) = (origin(ip), &self.lock().peers);
         let held = || peers.values().filter(|peer| peer.ip == ip).count();
         peers.len() < places / 2 || (peers.len() < places && held() < places / 64)
     }
 
-    /// With more peers than `places`, evicts the oldest silent peer of the busiest address, and
-    /// returns that address.
+    /// If there are more peers than `places`, evicts the oldest idle peer of the address with the
+    /// most peers, and returns that address.
     ///
-    /// An honest client may open `usual` connections at once. If no address has more, the older
-    /// half of the peers goes first, so that such a client is not evicted as soon as it arrives.
+    /// A legitimate client may open `usual` connections at once. If no address has more than that,
+    /// peers from the older half are evicted first, so that such a client is not evicted as soon as
+    /// it arrives.
     pub fn evict_beyond(&self, places: usize, usual: usize) -> Option<IpAddr> {
         let peers = &mut self.lock().peers;
         if peers.len() <= places {
@@ -94,7 +95,7 @@ impl Unauthenticated {
     }
 }
 
-/// The address as it is counted: one of IPv6 stands for its /64.
+/// Returns the address under which a peer is counted. An IPv6 address is counted as its /64.
 pub fn origin(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(_) => ip,
@@ -103,7 +104,8 @@ pub fn origin(ip: IpAddr) -> IpAddr {
 }
 
 impl PeerGuard<'_> {
-    /// Protects the peer for a moment against the silent ones of its address.
+    /// Records a call. For a short time, the idle peers from the same address are then evicted
+    /// before this one.
     pub(crate) fn note_call(&self) {
         if let Some(peer) = self.all.lock().peers.get_mut(&self.ticket) {
             peer.first_call.get_or_insert_with(Instant::now);

@@ -1,7 +1,8 @@
 //! The server's side of RFC 6455, as far as an attached client needs it: all data is one stream of
 //! bytes.
 //!
-//! No I/O. The whole state can be packed, so a connection carries on in `shoal streams`.
+//! This module does no I/O. Its whole state can be serialized, so that a connection can continue in
+//! `shoal streams`.
 
 use base64::Engine as _;
 use bytes::{Buf as _, BufMut as _, BytesMut};
@@ -63,7 +64,7 @@ impl WebSocket {
         }
     }
 
-    /// Queues a message that the client can tell from the data.
+    /// Queues a text message, which the client can distinguish from the data.
     pub fn send_text(&mut self, text: &str) {
         if !self.closed {
             self.queue(TEXT, text.as_bytes());

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) enum Holder {
     Key(KeyDigest),
     /// The peer's address, for a port that does not know the workers' keys. Counting by key would
-    /// not work there, because a former manager can certify any number of keys.
+    /// not work there, because a former manager can sign certificates for any number of keys.
     Address(IpAddr),
 }
 

@@ -76,7 +76,8 @@ pub(crate) struct PublicKey {
 
 impl PublicKey {
     pub(crate) fn new(info: SubjectPublicKeyInfoOwned) -> Result<Self, X509Error> {
-        // Unused bits would give one key several encodings, and so several digests.
+        // A key with unused bits is rejected, because they would give one key several encodings,
+        // and so several digests.
         if info.algorithm != key_algorithm() || info.subject_public_key.has_unused_bits() {
             return Err(X509Error::Key);
         }

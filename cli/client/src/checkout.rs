@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(crate) struct Checkout {
     /// The real paths of the tracked files, and of the directories above them.
     tracked: BTreeSet<PathBuf>,
-    /// The mode that a new file gets here, as the Compose file shows.
+    /// The default mode of new files in this checkout, inferred from the Compose file's mode.
     usual_mode: u32,
 }
 
@@ -33,8 +33,8 @@ impl Checkout {
         self.tracked.contains(path)
     }
 
-    /// The mode that the file would have under the umask 022. One that somebody has chosen stays,
-    /// and a file that git lacks, such as a key, never gets more readers.
+    /// Returns the mode that the file would have under the umask 022. A non-default mode is kept.
+    /// An untracked file, such as a key, never gains permissions.
     pub(crate) fn mode(&self, path: &Path, kind: Kind, mode: u32) -> u32 {
         let own = match kind {
             // Only macOS gives a link a mode of its own.
@@ -55,7 +55,7 @@ impl Checkout {
     }
 }
 
-/// Whether the present commit has the file with this content.
+/// Whether the current commit contains the file with this content.
 pub(crate) fn is_committed(path: &Path, content: &[u8]) -> bool {
     let path = path.canonicalize().unwrap_or_default();
     let Some((dir, name)) = path.parent().zip(path.file_name()) else { return false };
@@ -63,7 +63,7 @@ pub(crate) fn is_committed(path: &Path, content: &[u8]) -> bool {
     !content.is_empty() && git(dir, &["cat-file", "blob", object.as_str()]) == content
 }
 
-/// Whether the path leads to nothing but what the repository around `dir` tracks.
+/// Whether everything at `path` is tracked by the git repository that contains `dir`.
 pub(crate) fn is_public(dir: &Path, path: &Path) -> bool {
     let Ok(real) = path.canonicalize() else { return !path.exists() };
     let real = real.to_string_lossy();
@@ -73,22 +73,24 @@ pub(crate) fn is_public(dir: &Path, path: &Path) -> bool {
     lists("--cached") && !lists("--others")
 }
 
-/// The output of a command of git that only lists something. It is empty if that fails.
+/// Runs a git command that only lists something, and returns its output. The output is empty if the
+/// command fails.
 pub(crate) fn git(dir: &Path, arguments: &[impl AsRef<std::ffi::OsStr>]) -> Vec<u8> {
     let mut command = Command::new("git");
-    // This runs for a plan too. A listing starts no program that a repository can configure, apart
-    // from a monitor and the fetch of a missing object. So the repository may have any owner.
+    // This also runs for `--plan`. A repository's config can make a listing start only two
+    // programs: a file system monitor and the fetch of a missing object. With both disabled, it is
+    // safe to read a repository of any owner.
     command.env("GIT_ALLOW_PROTOCOL", "none").env("GIT_NO_LAZY_FETCH", "1");
     command.args(["-c", "core.fsmonitor=", "-c", "safe.directory=*"]).args(arguments);
     let output = command.current_dir(dir).stdin(Stdio::null()).output();
     output.map(|output| output.stdout).unwrap_or_default()
 }
 
-/// How the context of a deployment's build is sent.
+/// Controls how a deployment's build context is sent.
 #[derive(Debug, Clone)]
 pub(crate) struct ContextFilter {
     pub(crate) checkout: Arc<Checkout>,
-    /// Paths in the context that stay on this machine, with all that is below them.
+    /// Paths in the context that are not uploaded, including everything below them.
     pub(crate) left_out: Vec<PathBuf>,
     /// Whether everything that is called `.git` or `.DS_Store` is left out of the context.
     pub(crate) omits_git: bool,
@@ -101,7 +103,7 @@ impl ContextFilter {
     }
 }
 
-/// Whether the path is git's or the Finder's, and no part of a commit.
+/// Whether the path is metadata of git or of the Mac's Finder, and so not part of a commit.
 pub(crate) fn is_bookkeeping(path: &Path) -> bool {
     path.iter()
         .any(|part| shoal_model::storage::uploaded_mount::LEFT_OUT.iter().any(|name| part == *name))

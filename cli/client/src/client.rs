@@ -39,14 +39,14 @@ use tokio_util::io::StreamReader;
 /// The version of the Engine API that this client speaks.
 const API_VERSION: &str = "1.51";
 
-/// Longest response that is read as a whole from a daemon that is not trusted like the user's own.
+/// Size limit for a buffered response from an untrusted daemon.
 const UNTRUSTED_BYTES_MAX: usize = 1 << 20;
 const TASK_MESSAGE_CHARS_MAX: usize = 2_000;
 
-/// A body in pieces, as they arrive.
+/// A body as a stream of chunks.
 pub(crate) type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
-/// The part of another node's API to which a manager passes requests on.
+/// The part of another node's API to which a manager forwards requests.
 #[derive(Clone)]
 enum FarEnd {
     /// The execs and files of the task with this id.
@@ -55,24 +55,24 @@ enum FarEnd {
     Builder(String, v1::image::BuildQuery),
 }
 
-/// The address of one daemon. Any number of its requests may be under way at once.
+/// A client for one daemon. It supports any number of concurrent requests.
 #[derive(Clone)]
 pub(crate) struct Client {
-    /// The machine that flags, environment or context name. Commands about one machine go nowhere
-    /// else.
+    /// Connects to the machine that the flags, the environment or the context select.
+    /// Machine-scoped commands always use this machine.
     pub(crate) dialer: Arc<Dialer>,
-    /// What a login, or a stored context with an `ssh://` address, knows of its cluster.
+    /// The cluster's known managers, for a login or a stored context with an `ssh://` address.
     pub(crate) managers: Option<Arc<Managers>>,
     target: Target,
     pub(crate) context: String,
     pub(crate) api_version: String,
     debug: bool,
     is_trusted: bool,
-    /// Requests go on through a tunnel of the manager.
+    /// If set, requests are forwarded to another node through a tunnel of the manager.
     far_end: Option<FarEnd>,
-    /// What the daemon lets this client do, if that is less than the user may.
+    /// A restriction that the daemon enforces on this client, beyond the user's own permissions.
     limit: Option<Limit>,
-    /// Shared with the clones that the requests carry.
+    /// Shared with the clones of this client that its requests contain.
     has_had_answer: Arc<AtomicBool>,
 }
 
@@ -119,8 +119,8 @@ impl Client {
         }
     }
 
-    /// A client for a daemon that the user has not chosen to work with, such as a worker's. Its
-    /// answers are bounded.
+    /// Creates a client for a daemon that the user has not chosen, such as a worker's. The size of
+    /// its responses is limited.
     pub(crate) fn untrusted(dialer: Dialer) -> Self {
         Self {
             dialer: Arc::new(dialer),
@@ -136,13 +136,14 @@ impl Client {
         }
     }
 
-    /// A client inside of the daemon, which knows no flags, variables or contexts.
+    /// Creates a client for use inside the daemon. It ignores flags, environment variables and
+    /// contexts.
     pub(crate) fn in_daemon(dialer: Dialer) -> Self {
         Self { is_trusted: true, ..Self::untrusted(dialer) }
     }
 
-    /// A client that asks on behalf of a web page: the daemon enforces `limit`, and connections are
-    /// reused.
+    /// Returns a client that sends requests on behalf of a web page: the daemon enforces `limit`,
+    /// and connections are reused.
     pub(crate) fn limited(self, limit: Limit) -> Self {
         Self { limit: Some(limit), ..self }
     }
@@ -157,15 +158,15 @@ impl Client {
         Self { target: Target::Machine, ..self.clone() }
     }
 
-    /// A client that stays with the manager that answers now, for requests that belong together on
-    /// one machine.
+    /// Returns a client that is pinned to the currently reachable manager, for a series of requests
+    /// that must all go to one machine.
     pub(crate) async fn of_one_manager(&self) -> Result<Self> {
         let Some(managers) = self.choice() else { return Ok(self.clone()) };
         Ok(Self { dialer: managers.manager().await?, target: Target::Manager, ..self.clone() })
     }
 
-    /// For a client of [one manager](Self::of_one_manager): whether that one is lost, and another
-    /// has been found.
+    /// For a client that is pinned to [one manager](Self::of_one_manager): whether that manager is
+    /// unreachable, and another has been found.
     pub(crate) async fn is_replaced(&self) -> bool {
         match &self.managers {
             Some(managers) if self.target == Target::Manager => {
@@ -180,8 +181,8 @@ impl Client {
         self.choice().is_some_and(|managers| managers.has_others())
     }
 
-    /// Runs a command, and meanwhile notices within seconds if its manager or its machine falls
-    /// silent.
+    /// Runs a command, and detects within seconds if its manager or machine becomes unreachable
+    /// meanwhile.
     pub(crate) async fn attending<T>(&self, command: impl Future<Output = T>) -> T {
         let attend = async {
             match (&self.managers, self.target) {
@@ -255,7 +256,7 @@ impl Client {
         manager.v1(&v1::service::TUNNEL, &[task]).query(&query).raw().upgrade().await
     }
 
-    /// Whether the daemon is one of 0.1.0, by the feature level that it supports.
+    /// Whether the daemon is version 0.1.0, based on the feature level that it supports.
     pub(crate) async fn is_old_daemon(&self) -> Result<bool> {
         self.is_below(level::V0_2).await
     }
@@ -268,10 +269,11 @@ impl Client {
         Ok(levels.any(|text| text.parse::<u32>().is_ok_and(|own| own < level)))
     }
 
-    /// The user's highest role in `stack`, or without one in any. A command asks for it rather than
-    /// trying what may be refused, because each refusal is a warning in the audit log.
+    /// Returns the user's highest role in `stack`, or in any stack if `stack` is `None`. Commands
+    /// check the role instead of trying a request that may be denied, because each denial logs a
+    /// warning in the audit log.
     pub(crate) async fn role_in(&self, stack: Option<&str>) -> Result<Option<Role>> {
-        // Whoever reaches a daemon's own socket is root.
+        // Anyone with access to a daemon's local socket is root.
         if !self.dialer.is_tcp() {
             return Ok(Some(Role::Admin));
         }
@@ -290,7 +292,7 @@ impl Client {
         Ok([Role::Deployer, Role::Viewer].into_iter().find(is_granted))
     }
 
-    /// Whether the user is an admin, who alone sees what belongs to one machine.
+    /// Whether the user is an admin. Only admins can see machine-local objects.
     pub(crate) async fn is_admin(&self) -> Result<bool> {
         Ok(self.role_in(None).await? == Some(Role::Admin))
     }
@@ -317,7 +319,7 @@ impl Client {
         self.docker(Method::DELETE, path)
     }
 
-    /// A request to a route of `/shoal/v1`. `names` take the places of the path's segments in
+    /// Builds a request to a `/shoal/v1` endpoint. `names` replace the path's placeholders in
     /// braces.
     pub(crate) fn v1<A, Q, B>(
         &self,
@@ -363,7 +365,7 @@ impl Client {
     }
 }
 
-/// A request to `/shoal/v1` with the types of its answer, its query and its body.
+/// A `/shoal/v1` request, typed by its response, query and body.
 #[must_use]
 pub(crate) struct V1Call<Answer, Query, Body> {
     call: Call,
@@ -397,13 +399,13 @@ impl<Answer, Query, Body> V1Call<Answer, Query, Body> {
         self.call.json().await.map_err(CliError::explain_missing_route)
     }
 
-    /// For an answer that is not one JSON value.
+    /// Returns the untyped request, for a response that is not a single JSON value.
     pub(crate) fn raw(self) -> Call {
         self.call
     }
 }
 
-/// A request being put together. A part that can't be encoded is reported when the request is sent.
+/// A request builder. Encoding errors are reported when the request is sent.
 #[must_use]
 pub(crate) struct Call {
     client: Client,
@@ -471,8 +473,8 @@ impl Call {
         self.bytes().await.map(drop)
     }
 
-    /// Sends a request that Docker answers without a body, and returns the warnings that Shoal may
-    /// have put there.
+    /// Sends a request whose response has no body in Docker, and returns any warnings that Shoal
+    /// has put in the body.
     pub(crate) async fn warnings(self) -> Result<Vec<String>> {
         let answer: Updated = serde_json::from_slice(&self.bytes().await?).unwrap_or_default();
         Ok(answer.warnings.unwrap_or_default())
@@ -509,8 +511,8 @@ impl Call {
         Ok(self.headers_and_chunks().await?.1)
     }
 
-    /// Like [`Self::chunks`], for a stream that may be silent for long. It fails once another
-    /// manager has taken over.
+    /// Like [`Self::chunks`], for a stream that may be idle for a long time. It fails once the
+    /// client has failed over to another manager.
     pub(crate) async fn followed(self) -> Result<Chunks> {
         let (mut head, body) = self.response().await?.into_parts();
         let chunks = body.into_data_stream().map_err(io::Error::other).boxed();
@@ -571,8 +573,8 @@ impl Call {
     }
 }
 
-/// Most answers fit their type as they are. The others, such as one with `null` for a list, are
-/// read by Go's rules.
+/// Most responses deserialize directly. The others, such as one with `null` for a list, are decoded
+/// by Go's JSON rules.
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
     let body = if body.is_empty() { b"null" } else { body };
     serde_json::from_slice(body).or_else(|_| {
@@ -589,7 +591,8 @@ fn unencodable(err: impl std::error::Error) -> CliError {
     CliError::Usage(format!("failed to encode the request: {err}"))
 }
 
-/// The error that a failed answer carries: `{"message": …}`, as everywhere in Docker's API.
+/// Returns the error in a failed response. Its body is `{"message": …}`, as everywhere in Docker's
+/// API.
 async fn refused(client: &Client, response: Response<Incoming>) -> CliError {
     let status = response.status();
     let word = response.headers().get(ERROR_CODE_HEADER).and_then(|word| word.to_str().ok());

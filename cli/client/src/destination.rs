@@ -11,8 +11,8 @@ pub(crate) const SSH_LABEL: &str = "shoal.ssh";
 const NAME_BYTES_MAX: usize = 253;
 
 /// `[USER@]HOST[:PORT]`. The text may come from a node's label or address, and `ssh` passes user
-/// and host to the shell of a `ProxyCommand`. So they hold only characters that mean nothing to a
-/// shell, and can't be taken for an option.
+/// and host to the shell of a `ProxyCommand`. So neither may contain shell metacharacters, or look
+/// like an option.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Destination {
     pub(crate) user: Option<String>,
@@ -25,8 +25,8 @@ pub(crate) struct Destination {
 pub(crate) struct InvalidDestination;
 
 impl Destination {
-    /// Where a node's label leads. A node that has joined by hand has none, and is tried at its
-    /// address as `user`.
+    /// Returns the ssh destination in a node's label. A node that was joined manually has no label,
+    /// so its address is tried, with `user`.
     pub(crate) fn of_node(node: &Node, user: Option<&str>) -> Result<Self, InvalidDestination> {
         match node.spec.labels.get(SSH_LABEL) {
             Some(label) => label.parse(),
@@ -78,7 +78,7 @@ impl fmt::Display for Destination {
     }
 }
 
-/// The address without its brackets, if the text is one.
+/// Returns the IPv6 address without its brackets, or `None` if `text` is not such an address.
 fn ipv6(text: &str) -> Option<&str> {
     let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
     bare.parse::<Ipv6Addr>().is_ok().then_some(bare)

@@ -6,7 +6,7 @@ use shoal_model::primitives::error::chain;
 use shoal_wire::v1::{ErrorCode, NO_SUCH_ROUTE};
 use std::process::ExitCode;
 
-/// Exit code of a command that SIGINT ended, as shells have it.
+/// Exit code of a command that was interrupted by SIGINT, as in shells.
 pub const INTERRUPTED: u8 = 130;
 
 /// Why a daemon of 0.1.0 gives neither a refusal nor a warning.
@@ -15,20 +15,21 @@ pub(crate) const OLD_DAEMON: &str = "the daemon is too old to check what this do
 /// A failed command.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
-    /// The daemon answered with an error. Commands go by its code; the status is only passed on to
+    /// The daemon responded with an error. Commands match on `code`; `status` is only forwarded to
     /// the dashboard.
     #[error("Error response from daemon: {message}")]
     Daemon { status: StatusCode, code: ErrorCode, message: String },
     /// There is no answer at all.
     #[error("cannot connect to the shoal daemon at {socket}: {cause}\n{}", advice(.socket))]
     Connect { socket: String, cause: String },
-    /// A server answers at the address, but does not prove to be the daemon. It has got no request.
+    /// A server responds at the address, but can't prove that it is the daemon. No request was sent
+    /// to it.
     #[error("cannot connect to the shoal daemon at {socket}: {cause}")]
     WrongServer { socket: String, cause: String },
     /// No manager of the context's cluster answers. The text names each, with the reason.
     #[error("{0}")]
     NoManager(String),
-    /// The socket's file, or a directory above it, is closed to this user.
+    /// This user has no permission for the socket file, or for a directory above it.
     #[error(
         "permission denied while trying to connect to the daemon at {socket}\nOnly root and the \
          socket's group may use it. Run the command as root, or start the daemon with `--group` \
@@ -43,7 +44,7 @@ pub enum CliError {
     Refused(String),
     #[error("invalid name or ID: the value is empty")]
     EmptyName,
-    /// A file or a stream of the client.
+    /// An I/O error on one of the client's files or streams.
     #[error("failed to {action}")]
     Io {
         action: String,
@@ -93,8 +94,8 @@ impl CliError {
         Self::Refused(text.to_owned())
     }
 
-    /// For a `command` that works on the machine that runs it, in the binary that has only the
-    /// client.
+    /// Returns the error for running, in the client-only binary, a `command` that acts on the local
+    /// machine.
     pub(crate) fn needs_server(command: &str) -> Self {
         Self::Refused(format!(
             "`shoal {command}` works on a Linux server, and this program is only the client. Run it \
@@ -112,8 +113,9 @@ impl CliError {
         matches!(self.code(), Some(ErrorCode::NotFound | ErrorCode::NoSuchImage))
     }
 
-    /// For a check that a daemon of 0.1.0 has no route for, about an object that is known to exist.
-    /// The client has no rule of its own to go by, so the command stops and names another way.
+    /// Handles a check whose endpoint a 0.1.0 daemon lacks. Use it only for an object that is known
+    /// to exist. The client can't do the check itself, so the command fails and suggests
+    /// `other_way`.
     pub(crate) fn or_old_daemon(self, other_way: &str) -> Self {
         if !self.is_not_found() {
             return self;
@@ -121,8 +123,8 @@ impl CliError {
         Self::Refused(format!("{OLD_DAEMON}: upgrade it, or {other_way}"))
     }
 
-    /// Says what it means that a daemon lacks a route of `/shoal/v1`. The code stays, so that a
-    /// command can fall back.
+    /// Adds an explanation if the daemon lacks a `/shoal/v1` endpoint. The error code is kept, so
+    /// that a command can fall back.
     pub(crate) fn explain_missing_route(mut self) -> Self {
         if let Self::Daemon { code: ErrorCode::NotFound, message, .. } = &mut self
             && message == NO_SUCH_ROUTE
@@ -171,8 +173,8 @@ impl CliError {
     }
 }
 
-/// What to do about a daemon that can't be reached. Starting one on this computer helps only if it
-/// belongs here.
+/// Returns advice for an unreachable daemon. Starting a daemon on this computer helps only if the
+/// address is local.
 pub(crate) fn advice(address: &str) -> &'static str {
     if address.starts_with("unix://") && !has_server() {
         "This program is only the client. Set a server up with `shoal machine init USER@HOST`, choose one from \
@@ -184,8 +186,8 @@ pub(crate) fn advice(address: &str) -> &'static str {
     }
 }
 
-/// Prints the command-line error, or the requested help. Exit codes as docker's: 125 for a flag or
-/// its value, 1 for the wrong words or too few of them.
+/// Prints the command-line error, or the requested help. Exit codes are Docker's: 125 for a bad
+/// flag or flag value, 1 for wrong or missing arguments.
 pub fn usage(error: &clap::Error) -> ExitCode {
     use clap::error::{ContextKind, ContextValue, ErrorKind};
     // If standard error is closed, there is nowhere to report that.

@@ -29,13 +29,14 @@ pub(crate) fn for_terminal(text: &str) -> String {
     text.replace("\r\n", "\n").split('\n').map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// A program's output as it can be quoted: without colours, and with only the first and last states
-/// of a line that was redrawn.
+/// Cleans up a program's output for quoting: removes colours, and keeps only the first and last
+/// versions of a line that was redrawn.
 pub(crate) fn plain_output(text: &str) -> String {
     let shortened = |line: &str| {
         let shown = line.trim_end_matches('\r');
         match shown.split_once('\r').zip(shown.rsplit_once('\r')) {
-            // The first state stays, because it begins with the mark of the quotation.
+            // Keep the first version of the line, because it starts with the prefix that marks the
+            // quotation.
             Some(((first, _), (_, last))) => format!("{first} … {last}"),
             None => shown.to_owned(),
         }

@@ -24,8 +24,8 @@ pub(crate) fn check(name: &str, found: &str) {
     );
 }
 
-/// The output of a command line that does not run, the same on every terminal and in every
-/// environment.
+/// Returns the output of a command line that exits before running a command. It is the same on
+/// every terminal and in every environment.
 fn printed(words: &[&str]) -> String {
     let command = crate::grammar(|daemon| daemon).term_width(100);
     let words = ["shoal"].into_iter().chain(words.iter().copied());
@@ -116,6 +116,6 @@ fn golden_completions_know_the_commands_about_networks() {
     ] {
         assert!(script.contains(part), "{part}");
     }
-    // The choices of a flag complete too.
+    // A flag's possible values are completed too.
     assert!(script.contains("vip dnsrr"));
 }

@@ -2,7 +2,7 @@
 
 use crate::error::{CliError, INTERRUPTED, Result};
 
-/// Ends a following command when the user interrupts it.
+/// Runs a command that follows a stream, and ends it when the user interrupts it.
 pub(crate) async fn until_interrupted<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::select! {
         biased;

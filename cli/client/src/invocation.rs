@@ -65,8 +65,8 @@ fn in_groups(grammar: Grammar<'_>, name: &str) -> Vec<String> {
     groups.map(|group| format!("`{program} {} {name}`", group.get_name())).collect()
 }
 
-/// Only a word that the parser refuses is rewritten, so a container's own arguments stay as they
-/// are.
+/// Only an argument that the parser rejects is rewritten, so a container's own arguments stay
+/// unchanged.
 fn parse_words(
     grammar: Grammar<'_>,
     words: &mut Vec<OsString>,
@@ -97,7 +97,8 @@ fn rewrite(grammar: Grammar<'_>, words: &mut Vec<OsString>, refusal: &clap::Erro
             let count = if words[at] == *refused { 2 } else { 1 };
             return words.get_mut(1..at + count).map(|front| front.rotate_right(count));
         }
-        // A switch with a value of its own knows only `true` and `false`.
+        // A boolean flag with an optional value accepts only `true` and `false`, so rewrite other
+        // spellings.
         (ErrorKind::InvalidValue, _) => {
             let (flag, _) = refused.split_once("[=")?;
             let (at, on) = texts.enumerate().find_map(|(at, word)| {
@@ -139,7 +140,7 @@ fn rewrite(grammar: Grammar<'_>, words: &mut Vec<OsString>, refusal: &clap::Erro
     let (at, flag, switch, on) = found?;
     words[at] = flag.into();
     if !on {
-        // The last one decides, so `--privileged --privileged=false` is not privileged.
+        // The last occurrence wins, so `--privileged --privileged=false` is not privileged.
         let keep = |(at, word): (usize, OsString)| {
             if values.contains(&at) { Some(word) } else { without(&word, switch, command) }
         };
@@ -184,8 +185,8 @@ fn without(word: &OsStr, switch: &Arg, command: &clap::Command) -> Option<OsStri
     (end == 0 || !kept.is_empty() || !rest.is_empty()).then(|| format!("-{kept}{rest}").into())
 }
 
-/// Executes `docker-NAME` if the refusal is about the unknown command NAME. Returns if there is no
-/// such plugin.
+/// Replaces this process with `docker-NAME` if the parse error is about the unknown command NAME.
+/// Returns only if there is no such plugin.
 fn become_plugin(words: &[OsString], refusal: &clap::Error) -> Result<()> {
     let Some((flags, name)) = unknown_command(words, refusal) else { return Ok(()) };
     config::choose_dir(flags.config.as_deref());

@@ -10,14 +10,14 @@
 //!   the requests, and `render` turns the answers into text.
 //! * `connection` chooses the daemon and connects to it, and `client` speaks HTTP with it. Over
 //!   ssh, all connections to a machine share one login and one session.
-//! * `commands::login` makes the contexts that lead to an access port, and
-//!   `connection::access_port` recognises that port by its root.
+//! * `commands::login` creates the contexts that point to an access port, and
+//!   `connection::access_port` verifies that port by its root CA.
 //! * `commands::scope` says whether a command is about one machine or about the cluster. For the
 //!   cluster, `connection::managers` finds a manager that answers, among those that
 //!   `connection::roster` has stored.
 //! * `commands::directory` gives a command the stack and the cluster of the working directory.
-//! * `commands::stack` also finds the Compose files, builds their images, and asks `git` what a
-//!   release is called.
+//! * `commands::stack` also finds the Compose files, builds their images, and gets a release's
+//!   commit, branch and message from `git`.
 //! * `masking` keeps the values of a stack's variables out of the output.
 //! * `escaping` replaces `eprint!` and `eprintln!`, so that no message sends control characters to
 //!   a terminal.
@@ -27,15 +27,15 @@
 //!   report. See docs/reference/doctor.md.
 //! * `machine` sets up servers over ssh, and keeps no state of its own. See
 //!   docs/reference/machines.md.
-//! * [`server`] hands on the commands that only a Linux server runs.
+//! * [`server`] dispatches the commands that run only on a Linux server.
 //! * `ui` is the dashboard's server. It keeps no state, and decides nothing about rights.
 //!   `cli/build.rs` embeds the page from `web/dist`. The daemon serves it on the access port
 //!   through [`serve_page`]. See docs/reference/dashboard.md.
 //!
 //! # What it never does
 //!
-//! The client decides nothing about the cluster. It depends on neither the engine nor the manager,
-//! so a change in them does not compile it again.
+//! The client makes no decisions about the cluster. It depends on neither the engine nor the
+//! manager, so changing them does not recompile it.
 //!
 //! It uses nothing that only Linux has, because it is also built for macOS. `cargo xtask cross`
 //! checks that.
@@ -43,14 +43,15 @@
 //! # Invariants
 //!
 //! * After any failure of `machine`, running the same command again finishes the job.
-//! * A command about one machine goes to no other. No change is sent to a manager that has not
-//!   shown the context's cluster, and none is repeated unless that is safe.
+//! * A machine-scoped command never fails over to another machine. No write is sent to a manager
+//!   that has not proved that it belongs to the context's cluster, and no write is retried unless
+//!   that is safe.
 //! * A server's binary that was downloaded is used only if the key in this program has signed it.
 //! * The output of another machine is bounded, and never becomes part of a command.
 //! * The dashboard's server asks the daemon to limit the rights of each connection. It passes on no
 //!   request of the page until the daemon has confirmed that limit.
 
-// Its macros reach only the modules that follow it.
+// Declared first, because its macros are visible only in the modules that follow it.
 #[macro_use]
 mod escaping;
 
@@ -103,7 +104,7 @@ pub fn grammar(daemon_flags: fn(clap::Command) -> clap::Command) -> clap::Comman
 
 /// Parses this process's command line and runs it. `server` is `None` in the binary that has only
 /// the client. `page` is for `ui`.
-// Not inlined, so that its stack is not part of every shim.
+// Not inlined, so that its stack frame does not add to the memory of every shim process.
 #[inline(never)]
 pub fn main(server: Option<Server>, page: PageFiles) -> ExitCode {
     program::set_has_server(server.is_some());
@@ -156,8 +157,8 @@ fn show(text: &str) -> ExitCode {
     commands::print(text).map_or_else(|err| err.exit_code(), |()| ExitCode::SUCCESS)
 }
 
-/// The client alone does not know the daemon's flags. It takes any, so that it can say where the
-/// command belongs.
+/// The client-only binary does not know the daemon's flags. It accepts any flags, so that it can
+/// tell the user where to run the command.
 fn any_flags(daemon: clap::Command) -> clap::Command {
     let flags = clap::Arg::new("flags").num_args(0..).allow_hyphen_values(true).hide(true);
     daemon

@@ -4,8 +4,8 @@ use jiff::tz::TimeZone;
 use shoal_model::Timestamp;
 use std::sync::LazyLock;
 
-/// `TimeZone::system` lists the machine's whole time zone database, which a short command should
-/// not wait for. It is needed only to find the name in `TZ`.
+/// `TimeZone::system` lists the machine's whole time zone database, which is too slow for a short
+/// command. It is needed only to resolve a zone name in `TZ`.
 static LOCAL: LazyLock<TimeZone> = LazyLock::new(|| {
     if std::env::var_os("TZ").is_some() {
         return TimeZone::system();

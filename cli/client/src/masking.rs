@@ -1,8 +1,8 @@
-//! Keeps the values of a stack's variables out of what a command prints, which often ends up in
-//! the log of a CI job. `${NAME}` stands in the place of each.
+//! Masks the values of a stack's variables in a command's output, which often ends up in the log of
+//! a CI job. Each value is replaced with `${NAME}`.
 //!
-//! This protects against accidents, and not against the user, who may ask for the values. A task's
-//! log, a build or an error may quote one, so a mask is installed for all output of the process.
+//! This protects against accidents, not against the user, who can request the values. A task's log,
+//! a build or an error may contain a value, so the mask applies to all output of the process.
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine as _};
 use parking_lot::Mutex;
@@ -19,14 +19,15 @@ const MIXED_BYTES_MIN: usize = 5;
 /// From this length on, a value is hidden where it is a whole word in a task's log. Hiding a
 /// shorter one would only reveal what it is.
 const WORD_BYTES_MIN: usize = 3;
-/// No word of Shoal's own sentences is longer.
+/// Maximum length of a word in Shoal's own messages. A longer value can't be such a word.
 const PROSE_BYTES_MAX: usize = 15;
-/// A longer value is no password, and its encodings are not looked for.
+/// A longer value is assumed not to be a password, so its encoded forms are not masked.
 const ENCODED_BYTES_MAX: usize = 1_024;
 /// The punctuation that common libraries leave as it is in a URL, beside `-`, `.` and `_`.
 const KEPT_IN_URLS: [&str; 7] = ["", "~", "*", "~/", "~!*'()", "~$&+,;=", "~!*'()$&+,"];
 const SEPARATORS: [char; 8] = [' ', '\t', '"', '\'', '\\', ',', ':', '='];
-/// Stands for a value of which it is not known how variables have made it.
+/// The placeholder for a value that came from variables, if it is unknown which parts came from
+/// which.
 pub(crate) const HIDDEN: &str = "(hidden)";
 
 static INSTALLED: Mutex<Option<Mask>> = Mutex::new(None);
@@ -34,16 +35,17 @@ static INSTALLED: Mutex<Option<Mask>> = Mutex::new(None);
 /// The names of variables by their values, the longest value first.
 type Names = BTreeMap<(Reverse<usize>, String), String>;
 
-/// Knows the values of one stack's variables, and where they were filled in.
+/// The values of one stack's variables, and where they were interpolated.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Mask {
     stack: String,
     values: Names,
     /// The values that were filled into settings other than a service's environment.
     in_settings: Names,
-    /// How each text is shown, by its key in the file and by the text.
+    /// The masked form of each text, keyed by its key in the file and then by the text.
     templates: BTreeMap<String, BTreeMap<String, String>>,
-    /// How an item such as `- ${V}` is shown, by the name that it has got from the variable.
+    /// The masked form of each item such as `- ${V}`, keyed by the name that the variable expanded
+    /// to.
     items: BTreeMap<String, String>,
     /// Whether it is known which texts of the current version came from variables.
     is_recorded: bool,
@@ -54,8 +56,8 @@ pub(crate) fn install(mask: Option<Mask>) {
     *INSTALLED.lock() = mask;
 }
 
-/// Prints without the mask. A deployer chooses the values, and must not blank out words of what an
-/// admin reviews.
+/// Prints without the mask. Deployers choose the values, and must not be able to hide words in a
+/// text that an admin reviews.
 pub(crate) fn lifted<T>(print: impl FnOnce() -> T) -> T {
     let mask = INSTALLED.lock().take();
     let outcome = print();
@@ -63,22 +65,23 @@ pub(crate) fn lifted<T>(print: impl FnOnce() -> T) -> T {
     outcome
 }
 
-/// The text as the installed mask shows it.
+/// Applies the installed mask to a text.
 pub(crate) fn text(text: &str) -> String {
     INSTALLED.lock().as_ref().map_or_else(|| text.to_owned(), |mask| mask.text(text))
 }
 
-/// A text of another program, such as a build's output, as the installed mask shows it.
+/// Masks another program's output. Only values that can be told from ordinary words are masked:
+/// distinctive values, and values in backticks.
 pub(crate) fn foreign(text: &str) -> String {
     INSTALLED.lock().as_ref().map_or_else(|| text.to_owned(), |mask| mask.foreign(text))
 }
 
-/// A task's log as the installed mask shows it.
+/// Applies the installed mask to a task's log.
 pub(crate) fn log(text: &str) -> String {
     INSTALLED.lock().as_ref().map_or_else(|| text.to_owned(), |mask| mask.log(text))
 }
 
-/// The change as the installed mask shows it.
+/// Applies the installed mask to a change.
 pub(crate) fn change(change: &Change) -> Change {
     INSTALLED.lock().as_ref().map_or_else(|| change.clone(), |mask| mask.change(change))
 }
@@ -108,8 +111,8 @@ impl Mask {
         add_value(&mut self.values, value, name);
     }
 
-    /// Leaves the values that are part of a public name in free texts, which would otherwise show
-    /// what they are.
+    /// Stops masking the values that occur in the public `name`. Masking them in free text would
+    /// reveal what they are.
     pub(crate) fn spare(&mut self, name: &str) {
         self.values.retain(|(_, value), _| !name.contains(value.as_str()));
     }
@@ -160,22 +163,23 @@ impl Mask {
         })
     }
 
-    /// Hides the values that can be told from the words around them.
+    /// Masks only the values that are distinctive enough not to be ordinary words.
     pub(crate) fn foreign(&self, text: &str) -> String {
         self.replace(text, &self.values, |before, value, after| {
             is_distinct(value) || (before.ends_with('`') && after.starts_with('`'))
         })
     }
 
-    /// A program may print any value that it has got, so short ones are hidden too.
+    /// Masks a task's log. A program may print any value that it was given, so short values are
+    /// masked too.
     fn log(&self, text: &str) -> String {
         self.replace(text, &self.values, |before, value, after| {
             is_distinct(value) || (value.len() >= WORD_BYTES_MIN && is_word(before, value, after))
         })
     }
 
-    /// Hides the values in a resolved file that has no template, by the keys that have variables
-    /// in other versions.
+    /// Masks a resolved file for which no template is stored. It hides the value of every key that
+    /// uses variables in other versions.
     pub(crate) fn file(&self, text: &str) -> String {
         let line = |line: &str| match line.split_once([':', '=']) {
             Some((key, value))
@@ -214,7 +218,8 @@ impl Mask {
             }
             _ => self.setting(value),
         });
-        // The old value may be from before anything was recorded, or from `svc update`.
+        // The old value may predate the recording of interpolations, or may have been set by
+        // `svc update`.
         let may_be_filled =
             shown_new != *new || templates.is_some() || (variable.is_some() && !self.is_recorded);
         if may_be_filled && !old.is_null() && (shown_old == *old || !self.is_recorded) {
@@ -288,7 +293,8 @@ fn add_value(names: &mut Names, value: &str, name: &str) {
 fn encodings(value: &str) -> Vec<String> {
     let quoted = Value::from(value).to_string();
     let json = &quoted[1..quoted.len() - 1];
-    // PHP also escapes slashes, Python all that is not ASCII, and Go the characters of HTML.
+    // PHP also escapes slashes, Python escapes all non-ASCII characters, and Go escapes HTML's
+    // special characters.
     let mut forms = vec![json.to_owned(), json.replace('/', "\\/")];
     for escaped in ["", "<>&"] {
         let units = json.encode_utf16().map(|unit| match u8::try_from(unit).map(char::from) {
@@ -308,8 +314,9 @@ fn encodings(value: &str) -> Vec<String> {
         forms.extend([form.replace("%20", "+"), form]);
     }
     forms.extend([hex::encode(value), hex::encode_upper(value)]);
-    // Base64 encodes groups of three bytes. In a longer text, such as `user:password`, the value
-    // begins anywhere in a group, and its neighbours have bits in its first and last letters.
+    // Base64 encodes groups of three bytes. Inside a longer text, such as `user:password`, the
+    // value can start at any offset in a group, and the first and last characters of its encoding
+    // also contain bits of the neighbouring bytes.
     for before in 0..3_usize {
         let text = " ".repeat(before) + value;
         let (start, end) = ((before * 8).div_ceil(6), text.len() * 8 / 6);

@@ -12,7 +12,7 @@ struct Info {
     swarm: SwarmInfo,
 }
 
-/// This node's place in its cluster.
+/// Returns this node's cluster membership.
 pub(crate) async fn membership(client: &Client) -> Result<SwarmInfo> {
     Ok(client.get(&["info"]).json::<Info>().await?.swarm)
 }

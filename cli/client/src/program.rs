@@ -9,8 +9,8 @@ pub(crate) fn set_has_server(has_server: bool) {
     HAS_SERVER.store(has_server, Ordering::Relaxed);
 }
 
-/// Whether this binary has the daemon too. The client alone has not, also on Linux, so it must
-/// never be sent to a server.
+/// Whether this binary includes the daemon. The client-only binary does not, even on Linux, so it
+/// must never be installed on a server.
 pub(crate) fn has_server() -> bool {
     HAS_SERVER.load(Ordering::Relaxed)
 }
@@ -21,8 +21,8 @@ pub(crate) fn program_name() -> &'static str {
     if called.ends_with("docker") { "docker" } else { "shoal" }
 }
 
-/// Makes the commands that a message of the daemon recommends name this program. The daemon keeps
-/// Docker's phrases, because tools look for them.
+/// Rewrites the commands that a daemon's message recommends, so that they use this program's name.
+/// The daemon itself keeps Docker's wording, because tools match on it.
 pub(crate) fn with_own_hints(message: &str) -> String {
     let name = program_name();
     message

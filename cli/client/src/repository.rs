@@ -7,10 +7,12 @@ use shoal_tree::normal;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Fails if links lead `file` out of `dir`. A missing file passes, so that reading it reports that.
+/// Fails if symlinks resolve `file` to a path outside `dir`. A missing file passes, so that the
+/// later read reports the error.
 pub(crate) fn check_inside(dir: &Path, file: &Path, way_out: &str) -> io::Result<()> {
     let (Ok(dir), Ok(target)) = (dir.canonicalize(), file.canonicalize()) else {
-        // A link to a pipe of this process has no path, but can be read.
+        // A symlink to one of this process's pipes does not resolve to a path, but can still be
+        // read.
         return if file.exists() {
             Err(io::Error::other(format!("it is a link to no ordinary file: {way_out}")))
         } else {

@@ -1,8 +1,8 @@
 //! The interface to the commands that only a Linux server runs, and the parts of the client that
 //! their code uses.
 //!
-//! The client defines their flags, so that its help is the same everywhere. `cli` and `cli/host`
-//! carry them out.
+//! The client defines the flags of these commands, so that its help is the same everywhere. `cli`
+//! and `cli/host` implement them.
 
 pub use crate::args::machine::{InstallArgs, UninstallArgs};
 pub use crate::args::playground::{DIR_DEFAULT, PlaygroundCommand, PlaygroundDir};
@@ -51,7 +51,7 @@ pub enum ServerCommand {
         run_root: PathBuf,
         access_log: PathBuf,
     },
-    /// The process that carries on the streams of a stopped daemon.
+    /// The process that keeps serving the streams of a stopped daemon.
     Streams {
         socket: PathBuf,
     },

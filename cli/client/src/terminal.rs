@@ -4,7 +4,7 @@ use crate::error::{CliError, Result};
 use nix::sys::termios::{LocalFlags, SetArg, Termios, cfmakeraw, tcgetattr, tcsetattr};
 use std::io;
 
-/// Raw mode for as long as it lives; the terminal is given back as it was.
+/// Keeps the terminal in raw mode, and restores its previous settings when dropped.
 pub(crate) struct RawMode(Termios);
 
 impl RawMode {
@@ -26,7 +26,7 @@ impl Drop for RawMode {
     }
 }
 
-/// Reads a line. A terminal shows `prompt`, and not what is typed.
+/// Reads a line. On a terminal it shows `prompt`, and does not echo the input.
 pub(crate) fn read_secret(prompt: &str) -> Result<String> {
     let hidden = tcgetattr(io::stdin()).ok().map(RawMode);
     if let Some(RawMode(before)) = &hidden {

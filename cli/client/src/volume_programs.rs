@@ -11,7 +11,7 @@ pub(crate) struct Program {
     pub(crate) name: &'static str,
     /// The package of Debian and Ubuntu that has it.
     pub(crate) package: &'static str,
-    /// What needs it, in the plural.
+    /// The features that need the program, as a plural noun phrase.
     pub(crate) purpose: &'static str,
 }
 
@@ -22,7 +22,7 @@ const SSH: Program =
 const BTRFS: Program =
     Program { name: "btrfs", package: "btrfs-progs", purpose: "snapshots and standby copies" };
 
-/// What the cluster's settings ask of its machines.
+/// What the cluster's settings require on its machines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Needs {
     of_volumes: Repositories,

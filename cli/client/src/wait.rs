@@ -1,5 +1,4 @@
-//! The one loop in which the client waits, and the one rule for which errors are worth another
-//! attempt.
+//! The client's shared polling loop, and its rule for which errors are retried.
 
 use crate::client::{Chunks, Client};
 use crate::error::{CliError, Result};
@@ -10,35 +9,35 @@ use shoal_wire::v1::watch::{WATCH, WatchQuery};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-/// The least time between two looks, so that a burst of changes counts as one.
+/// Minimum time between two polls, so that a burst of changes causes only one poll.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// A watch does not announce everything that a command waits for, so it looks again after this time
-/// anyway.
+/// Fallback polling interval. A watch does not report everything that a command waits for.
 const WATCH_PERIOD: Duration = Duration::from_millis(500);
 /// The pauses between the attempts at a request grow, so that managers in trouble are not flooded.
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(250);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How long a request is repeated. That is long enough for an election.
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// A stream that breaks this often in a row, each time before it is [`STREAM_AGE_MIN`] old, has
-/// another fault than its manager.
+/// Maximum consecutive breaks of a stream, each before it is [`STREAM_AGE_MIN`] old. A stream that
+/// breaks this often has a problem other than a lost manager.
 const BREAKS_MAX: usize = 5;
 const STREAM_AGE_MIN: Duration = Duration::from_secs(10);
 
-/// The result of one look at what a command waits for.
+/// The result of one poll of the condition that a command waits for.
 pub(crate) enum Look<T> {
     Done(T),
-    /// Look again after the next change.
+    /// Poll again after the next change.
     Pending,
-    /// The end is near and will not be announced, so look again without waiting for a change.
+    /// Completion is near, and the watch will not report it, so poll again without waiting for a
+    /// change.
     Soon,
 }
 
-/// Says when to look again.
+/// Decides when to poll again.
 pub(crate) struct Changes {
     /// The daemon's watch. `None` if there is none, or if it has ended.
     watch: Option<Chunks>,
-    /// The longest time between two looks.
+    /// Maximum time between two polls.
     period: Duration,
 }
 
@@ -56,12 +55,12 @@ impl Changes {
         Self { watch, period: WATCH_PERIOD }
     }
 
-    /// Goes only by time, for what the watch does not show.
+    /// Polls on a timer only, for state that the watch does not report.
     pub(crate) const fn every(period: Duration) -> Self {
         Self { watch: None, period }
     }
 
-    /// Sets the longest time between two looks.
+    /// Sets the maximum time between two polls.
     pub(crate) fn or_every(self, period: Duration) -> Self {
         Self { period, ..self }
     }
@@ -139,7 +138,8 @@ pub(crate) async fn resuming(
         breaks = if began.elapsed() < STREAM_AGE_MIN { breaks + 1 } else { 0 };
         let is_lost = match &outcome {
             _ if breaks == BREAKS_MAX || !client.has_other_managers() => false,
-            // A daemon that stops ends its streams as if they were complete.
+            // A daemon that is shutting down ends its streams cleanly, so a clean end may also mean
+            // a lost manager.
             Ok(()) => client.of_one_manager().await?.is_replaced().await,
             Err(error) => is_retryable(error, client.has_had_answer()),
         };
@@ -156,8 +156,8 @@ pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = Result
     timeout(limit, work).await.unwrap_or_else(late)
 }
 
-/// Adds to the error of a command that has lost its daemon for good that the change goes on without
-/// it. `command` shows how that ends.
+/// Extends the error of a command that has permanently lost its daemon, to say that the change
+/// continues anyway. `command` is suggested for checking the outcome.
 pub(crate) fn goes_on(error: CliError, command: &str) -> CliError {
     if !is_retryable(&error, true) {
         return error;
@@ -169,8 +169,8 @@ pub(crate) fn goes_on(error: CliError, command: &str) -> CliError {
 
 /// Whether the same request may succeed later: the leader is changing, or the daemon is restarting.
 ///
-/// A connection that fails counts only if the daemon `has_answered` before. Otherwise the address
-/// or the login is probably wrong, and the user should hear that at once.
+/// A connection failure is retryable only if the daemon `has_answered` before. Otherwise the
+/// address or the login is probably wrong, and the user should be told immediately.
 pub(crate) const fn is_retryable(error: &CliError, has_answered: bool) -> bool {
     match error {
         CliError::Connect { .. }

@@ -55,8 +55,8 @@ impl fmt::Display for Step {
     }
 }
 
-/// The steps that open the ports. There are none if they are open, or if the firewall has no file
-/// that would keep them.
+/// Returns the steps that open the ports. There are none if the ports are already open, or if the
+/// firewall has no configuration file in which to persist the rules.
 pub(crate) fn plan_install() -> Result<Vec<Step>> {
     let firewall = read()?;
     let mut closing = Vec::new();
@@ -66,7 +66,7 @@ pub(crate) fn plan_install() -> Result<Vec<Step>> {
         }
     }
     let mut steps = Vec::new();
-    // An inactive ufw keeps the rule too, so that enabling it later doesn't cut the node off.
+    // Add the rule even if ufw is inactive, so that enabling it later doesn't cut the node off.
     let ufw_needs_rule =
         closing.contains(&Program::Ufw) || !firewall.programs().contains(&Program::Ufw);
     if ufw_needs_rule && Path::new(UFW).exists() && !ufw_has_rule()? {
@@ -202,8 +202,8 @@ fn output(words: &[impl AsRef<str>]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Replaces a file in one step, since half of a firewall's file would not load. Its mode and a link
-/// to it stay.
+/// Replaces a file atomically, since a partially written firewall file would not load. Its mode and
+/// any symlink to it are preserved.
 fn write(path: &Path, text: &str) -> Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());

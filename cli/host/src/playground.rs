@@ -150,7 +150,7 @@ async fn up(
     })?;
     let daemon = DaemonOptions::default();
     let options = ClusterOptions { dir, exe, managers, workers, tethered: false, daemon };
-    // From here on an interrupt waits until the half-built playground can be removed.
+    // From here on, Ctrl-C is deferred until the partially built playground can be removed.
     let mut interrupt = signal(SignalKind::interrupt()).map_err(|err| PlaygroundError::File {
         action: "watch for signals in",
         path: PathBuf::from("/proc/self"),
@@ -281,7 +281,7 @@ async fn web(port: u16) -> std::io::Result<()> {
         let body = format!("{hostname} serves {client}\n");
         shoal_spawn::spawn(async move {
             let mut request = [0; 4096];
-            // A client that goes away early is its own matter.
+            // Ignore errors from a client that disconnects early.
             drop(stream.read(&mut request).await);
             let length = body.len();
             let head = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-type: text/plain";

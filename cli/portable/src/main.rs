@@ -1,4 +1,4 @@
-//! The client alone, without the daemon. This is the `shoal` of a Mac, and the tests run the same
+//! The client-only binary, without the daemon. This is `shoal` on a Mac, and the tests run the same
 //! code on Linux.
 
 use shoal_client::PageFiles;

@@ -1,5 +1,5 @@
-//! The one extended attribute that a state file has. Only Linux runs a daemon, so other systems
-//! keep none.
+//! The single extended attribute of a state file. Only Linux runs a daemon, so on other systems no
+//! attribute is stored.
 
 use std::fs::File;
 use std::io;

@@ -1,5 +1,5 @@
-//! Replaces a file in one step, so that readers find either the old content or the new, and never a
-//! part.
+//! Replaces a file atomically, so that readers see either the old content or the new, and never a
+//! partial write.
 //!
 //! The caller chooses whether the new content must also survive a power cut. The manager does not
 //! use this crate for Raft's data. It writes through its `Disk` trait, so that the simulation can

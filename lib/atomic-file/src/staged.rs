@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 pub enum Durability {
     /// The file and its directory are both synced to the disk.
     Synced,
-    /// Survives the process, not the machine: for data that a reboot makes worthless anyway.
+    /// Survives a process crash, but not a machine crash. For data that a reboot makes worthless
+    /// anyway.
     Cached,
     /// Like `Cached`, for a file that is deleted soon and should never reach the disk. A power cut
     /// may leave it empty.
@@ -66,7 +67,8 @@ impl<'a> Staged<'a> {
         finish: &dyn Fn(&File),
     ) -> io::Result<Self> {
         let temporary = path.with_added_extension("tmp");
-        // A leftover is never reused: it may have a wider mode, or be a link.
+        // Never reuse a leftover temporary file: it may have a more permissive mode, or be a
+        // symlink.
         let create = || File::options().write(true).create_new(true).mode(mode).open(&temporary);
         let mut file = match create() {
             Err(err) if err.kind() == io::ErrorKind::AlreadyExists => {
@@ -102,8 +104,8 @@ impl<'a> Staged<'a> {
     }
 }
 
-/// Whether the two files have changed places. ext4 and btrfs write a file out when it is renamed
-/// over another, but not when the two are exchanged.
+/// Atomically swaps the two files, and returns whether that worked. ext4 and btrfs flush a file to
+/// disk when it is renamed over another, but not when the two are swapped.
 #[cfg(target_os = "linux")]
 fn exchange(one: &Path, other: &Path) -> bool {
     use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};

@@ -1,16 +1,16 @@
-//! The one way to write and read a file of a node's own state, so that no reader ever gets damaged
-//! content.
+//! Writes and reads a node's own state files with checksums, so that no reader ever gets corrupted
+//! content. All such files go through this module.
 //!
-//! The checksum is in an extended attribute, and not in the content. Every format therefore stays
-//! as it is, and older versions read it. Those replace a file by a new one, which has no attribute,
-//! so a checksum can't outlive its content. A file without a checksum is read as it is. That also
-//! holds on a file system without such attributes.
+//! The checksum is stored in an extended attribute, not in the content. So file formats are
+//! unchanged, and older versions can still read them. An older version replaces a file with a new
+//! one that has no attribute, so a stale checksum is never left behind. A file without a checksum
+//! is read unverified, as is any file on a file system without extended attributes.
 //!
 //! Two kinds of copies let a reader repair damage:
 //!
-//! * A small file that is [`Durability::Synced`] has a copy of its content in the attribute. No
-//!   copy of a key is left when its file is removed. Other files have none, because the copy takes
-//!   a block of the disk and time to write.
+//! * A small file that is [`Durability::Synced`] has a copy of its content in the attribute.
+//!   Removing the file removes the copy too, so no key is left behind. Other files have no copy,
+//!   because it costs a disk block and time to write.
 //! * [`write_with_spare`] keeps a second file, which also replaces one that has gone missing.
 
 use crate::attribute::{self, VALUE_BYTES_MAX};
@@ -83,8 +83,8 @@ pub fn parse<T, E>(
     Ok(parsed)
 }
 
-/// Like [`write()`], and keeps the same content at [`spare_path`]. It is for a record that nothing
-/// else could replace.
+/// Like [`write()`], but also keeps a copy at [`spare_path`]. Use it for a record that can't be
+/// recreated.
 ///
 /// # Errors
 /// As [`write()`]. A spare that can't be written is no error.
@@ -101,9 +101,9 @@ pub fn write_with_spare(path: &Path, bytes: &[u8], durability: Durability) -> io
     }
 }
 
-/// Like [`parse`], for a file of [`write_with_spare`]. The file is restored from its spare if it is
-/// damaged or missing. Otherwise the spare is renewed if it differs, as it does after an older
-/// version has run. Nobody else may be writing.
+/// Like [`parse`], for a file written by [`write_with_spare`]. The file is restored from its spare
+/// if it is damaged or missing. Otherwise the spare is rewritten if it differs, as it does after an
+/// older version has run. There must be no concurrent writer.
 ///
 /// # Errors
 /// As [`parse`], if the spare can't be used either.
@@ -150,13 +150,14 @@ pub fn has_checksum(path: &Path) -> bool {
     File::open(path).is_ok_and(|file| attribute::get(&file).is_some())
 }
 
-/// The files that this process has found damaged, whether or not it could repair them. What a power
-/// cut can explain is left out.
+/// Returns the files that this process has found damaged, whether or not it could repair them.
+/// Damage that a power cut can explain is not included.
 pub fn damaged() -> Vec<PathBuf> {
     DAMAGED.lock().iter().cloned().collect()
 }
 
-/// Adds a file to [`damaged`], for a caller that knows that it must not be missing.
+/// Adds a file to [`damaged`]. For a caller that finds a file missing and knows that it should
+/// exist.
 pub fn note_damage(path: &Path) {
     let mut damaged = DAMAGED.lock();
     if damaged.len() < DAMAGED_MAX {
@@ -217,7 +218,7 @@ fn open(path: &Path) -> io::Result<Opened> {
     Ok(Opened { file, bytes: copy.to_vec(), has_checksum: true })
 }
 
-/// Writes in place, because a rename could undo what the file's writer is doing at this moment.
+/// Repairs the file in place, because a rename could undo a concurrent write by the file's writer.
 fn repair(path: &Path, damaged: &File, bytes: &[u8]) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     if file.metadata()?.ino() == damaged.metadata()?.ino() {
@@ -227,8 +228,8 @@ fn repair(path: &Path, damaged: &File, bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// A file without a checksum is better than no file, so neither a full disk nor a lack of
-/// attributes is an error.
+/// Adds the checksum attribute, on a best-effort basis. A file without a checksum is better than no
+/// file, so a full disk or missing attribute support is not an error.
 fn protect(file: &File, bytes: &[u8], durability: Durability, copy: &[u8]) {
     let kind = if durability == Durability::Synced { SYNCED } else { UNSYNCED };
     let [a, b, c, d] = checksum(bytes).to_le_bytes();

@@ -29,8 +29,8 @@ impl Backoff {
         Self { first, max, has_jitter: true, failures: 0 }
     }
 
-    /// Keeps the pauses exact. A loop that gives up after a number of attempts would give up
-    /// earlier with jitter.
+    /// Disables jitter. With jitter, a loop that gives up after a fixed number of attempts would
+    /// give up earlier.
     #[must_use]
     pub const fn without_jitter(self) -> Self {
         Self { has_jitter: false, ..self }
@@ -60,8 +60,8 @@ impl Backoff {
 
 /// A number from 0 to 1.
 ///
-/// It comes from the keys of the standard library's hash maps, which differ with each call. The
-/// simulation controls those keys, so a seed still repeats its run.
+/// It is derived from the random hasher keys of the standard library's hash maps, which differ with
+/// each call. The simulation controls those keys, so a seed still reproduces its run.
 fn random_fraction() -> f64 {
     let bits = RandomState::new().hash_one(()) as u32;
     f64::from(bits) / f64::from(u32::MAX)

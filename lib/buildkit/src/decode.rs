@@ -1,4 +1,4 @@
-//! Decodes a message with a bound on its fields.
+//! Decodes a message with a limit on the number of fields.
 //!
 //! prost builds the whole message at once. An empty nested message takes two bytes on the wire and
 //! up to several hundred in memory, so a bound on the bytes is not enough.
@@ -21,8 +21,8 @@ pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, Malformed> {
     M::decode(&mut input).ok().filter(|_| input.reads_left > 0).ok_or(Malformed)
 }
 
-/// Once its reads are used up, the rest of this buffer consists of bytes that can't start a field,
-/// so decoding fails.
+/// A buffer that counts reads. Once the limit is reached, it returns only bytes that can't start a
+/// field, so decoding fails.
 struct Metered {
     bytes: Bytes,
     reads_left: usize,

@@ -1,6 +1,6 @@
-//! BuildKit's way to move a directory: the sender lists its files, and the receiver asks for
-//! contents by their positions in that list. Everything here blocks. Received data only goes to a
-//! [`Sink`], never to a path.
+//! BuildKit's protocol for transferring a directory: the sender lists its files, and the receiver
+//! requests their contents by index in that list. All functions here block. Received data only goes
+//! to a [`Sink`], never to a path.
 
 use crate::decode::decode;
 use crate::grpc::{CHUNK_BYTES, Incoming, Outgoing, Result, Status};
@@ -16,7 +16,8 @@ use tokio_util::sync::CancellationToken;
 /// The size limit of the sender's file list, which is kept in memory. It allows about a million
 /// files.
 const LIST_BYTES_MAX: usize = 128 << 20;
-/// Files that are asked for before their turn. The sender takes 128 requests without blocking.
+/// Maximum number of files that are requested ahead. The sender accepts 128 requests without
+/// blocking.
 const AHEAD_FILES_MAX: usize = 100;
 const AHEAD_BYTES_MAX: u64 = 4 << 20;
 
@@ -74,7 +75,7 @@ fn wait<T>(
     runtime.block_on(cancel.run_until_cancelled(work)).unwrap_or_else(|| Err(Status::cancelled()))
 }
 
-/// Passes the sender's files to `sink` in their order, and returns the bytes of their contents.
+/// Passes the sender's files to `sink` in order, and returns the total size of their contents.
 pub fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u64> {
     let mut list = Vec::new();
     let mut list_bytes = 0;
@@ -119,7 +120,7 @@ pub fn receive(mut packets: Packets, sink: &mut Sink<'_>) -> io::Result<u64> {
     Ok(total)
 }
 
-/// The sender interleaves the files that were asked for.
+/// Reassembles file contents, because the sender interleaves the requested files.
 struct Contents {
     packets: Packets,
     asked: BTreeMap<u32, RequestedFile>,
@@ -168,8 +169,8 @@ impl Read for Content<'_> {
     }
 }
 
-/// Roots, each with the name of its directory in an output, sorted. A lone one may have an empty
-/// name.
+/// Directory roots, each with the name of its directory in the output, sorted. The name may be
+/// empty if there is only one root.
 pub type Trees = Vec<(String, Root)>;
 
 /// Passes all files of `trees` to `sink`.
@@ -184,7 +185,7 @@ pub fn pack(trees: &Trees, sink: &mut Sink<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends files, as far as the receiver wants them, and returns the bytes of their contents.
+/// Sends the files that the receiver requests, and returns the total size of their contents.
 pub fn send(mut packets: Packets, trees: &Trees) -> io::Result<u64> {
     let mut paths = Vec::new();
     let mut budget = PathBudget::default();

@@ -28,8 +28,8 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 const CALLS_MAX: u32 = 4096;
 const CALL_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// h2 charges each unread small frame up to 256 bytes. A client asks for every file of an export in
-/// one such frame.
+/// The budget for unread small frames. h2 counts each as up to 256 bytes, and a client sends one
+/// such frame for every file of an export.
 const SMALL_FRAMES_BUDGET: usize = 256 << 20;
 const PREFIX_BYTES: usize = 5;
 /// The most bytes of a stream in one message.
@@ -178,8 +178,7 @@ impl Outgoing {
     }
 }
 
-/// Sends what the channel brings until it is closed. It fails as soon as the other side gives up
-/// the call.
+/// Sends the channel's messages until it is closed. Fails as soon as the peer cancels the call.
 async fn pump(stream: &mut SendStream<Bytes>, mut messages: mpsc::Receiver<Bytes>) -> Result<()> {
     loop {
         let next = tokio::select! {
@@ -269,7 +268,7 @@ fn take_message(buffer: &mut BytesMut) -> Result<Option<Bytes>> {
         return Ok(None);
     }
     buffer.advance(PREFIX_BYTES);
-    // A copy: a small message that is kept must not keep the whole buffer.
+    // Copy the bytes, so that a small retained message does not keep the whole buffer alive.
     let bytes = Bytes::copy_from_slice(&buffer[..length]);
     buffer.advance(length);
     Ok(Some(bytes))
@@ -311,8 +310,8 @@ pub struct Call {
     pub headers: HeaderMap,
     pub input: Incoming,
     pub output: Outgoing,
-    /// The caller has given up, or the server stops. A handler is never dropped, so that it can
-    /// clean up.
+    /// Cancelled when the caller cancels the call, or the server stops. A handler is never dropped,
+    /// so that it can clean up.
     pub cancel: CancellationToken,
 }
 
@@ -375,7 +374,8 @@ async fn answer(
 pub struct Channel(SendRequest<Bytes>);
 
 impl Channel {
-    /// The future carries the calls, and ends with the connection.
+    /// Opens a channel. The returned future drives the calls, and completes when the connection
+    /// ends.
     pub async fn open(
         connection: Box<dyn Connection>,
     ) -> Result<(Self, impl Future<Output = Result<(), h2::Error>>)> {
@@ -389,7 +389,8 @@ impl Channel {
         Ok((Self(calls), carrying))
     }
 
-    /// Dropping the first half ends the request. Dropping both gives up the call.
+    /// Starts a call. Dropping the sending half ends the request. Dropping both halves cancels the
+    /// call.
     pub async fn call(
         &self,
         path: &str,

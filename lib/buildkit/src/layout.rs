@@ -28,7 +28,8 @@ pub async fn read(
     Ok(())
 }
 
-/// Sends a blob, unless the layout has it. The top of an image must come after all that it names.
+/// Sends a blob, unless the layout already has it. An image's top-level manifest must be sent after
+/// all blobs that it refers to.
 pub async fn write(
     channel: &Channel,
     layout: &str,

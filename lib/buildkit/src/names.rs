@@ -28,7 +28,7 @@ pub const WRITE_BLOB: &str = "/containerd.services.content.v1.Content/Write";
 pub const LAYOUT_HEADER: &str = "buildkit-attachable-store-id";
 /// The most bytes of a blob in one message.
 pub const PIECE_BYTES: usize = 1 << 20;
-/// The name of a write starts like this if the blob is the top of an image.
+/// The prefix of a write's name if the blob is an image's top-level manifest.
 pub const TOP: &str = "manifest";
 
 /// An id that nobody can guess.

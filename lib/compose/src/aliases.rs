@@ -7,15 +7,15 @@ use crate::node::Node;
 use crate::report::suggestion;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Keys of services, by the key of a network and a name in it.
+/// Maps a network key and a name in that network to the key of the service with that name.
 type Names<'a> = BTreeMap<(&'a str, &'a str), &'a str>;
 
-/// The aliases, each with the key of its network, by the key of their service.
+/// Maps a service key to that service's aliases, each with the key of its network.
 pub(crate) type Aliases<'a> = BTreeMap<&'a str, Vec<(&'a str, &'a str)>>;
 
-/// Collects the aliases that `container_name` and `links` give the services. An alias is seen by a
-/// whole network, so it must not be a name of another service there, or clients would reach both in
-/// turn.
+/// Collects the aliases that `container_name` and `links` give the services. An alias is visible in
+/// a whole network, so it must not equal another service's name in that network. Otherwise clients
+/// would alternate between the two services.
 pub(crate) fn of_services<'a>(services: &[(&'a str, &'a Node)]) -> Aliases<'a> {
     let networks = services.iter().map(|(key, node)| (*key, networks_of(node))).collect();
     let mut all = Assigned { networks, names: Names::new(), aliases: Aliases::new() };
@@ -47,7 +47,7 @@ fn networks_of(service: &Node) -> BTreeSet<&str> {
 }
 
 struct Assigned<'a> {
-    /// The keys of its networks, by the key of a service.
+    /// Maps a service key to the keys of that service's networks.
     networks: BTreeMap<&'a str, BTreeSet<&'a str>>,
     names: Names<'a>,
     aliases: Aliases<'a>,

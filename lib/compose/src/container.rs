@@ -59,8 +59,8 @@ pub(crate) fn container(
     }
 }
 
-/// An empty entrypoint clears that of the image. The API can only replace it, so the `command`
-/// takes its place.
+/// An empty entrypoint clears the image's entrypoint. The API can only replace an entrypoint, so
+/// the `command` is used as the replacement.
 fn entrypoint(node: &Node, command: &[String], dialect: Dialect) -> Result<Vec<String>> {
     let words = command_line::words(node, dialect)?;
     if !words.is_empty() && words != [""] {
@@ -70,11 +70,13 @@ fn entrypoint(node: &Node, command: &[String], dialect: Dialect) -> Result<Vec<S
         node.disregard("the image's entrypoint stays unless there is a `command`");
         return Ok(Vec::new());
     }
-    // In a spec, an empty list stands for the image's entrypoint, and one empty word for none.
+    // In a spec, an empty list means the image's entrypoint, and a single empty string means no
+    // entrypoint.
     Ok(vec![String::new()])
 }
 
-/// Sorted as Docker sorts them. A variable without a value is removed from the image's.
+/// Returns the environment, sorted as Docker sorts it. A variable without a value unsets the
+/// image's variable.
 fn environment(node: &Node) -> Result<Vec<String>> {
     let mut all = BTreeSet::new();
     for (name, value) in node.entries()? {
@@ -159,8 +161,8 @@ fn capabilities(nodes: &[Node]) -> BTreeSet<String> {
     if all.contains("ALL") { ["ALL".to_owned()].into() } else { all }
 }
 
-/// Applies an item of `security_opt`. One that is unknown is an error, since it may have been meant
-/// to protect.
+/// Applies an item of `security_opt`. An unknown item is an error, because ignoring it could drop a
+/// protection that the user intended.
 fn secure(privileges: &mut Privileges, node: &Node, files: &Files<'_>) -> Result<()> {
     let text = node.text()?;
     let option = match text.split_once(['=', ':']).unwrap_or((text, "")) {

@@ -53,16 +53,16 @@ const REFUSED: &[(&str, &str)] = &[
     ("provider", "there are no plugins: run the service from an image"),
 ];
 
-/// The keys of a service that are read elsewhere, or that don't concern a deployment: `attach` and
+/// The service keys that are read elsewhere, or that are irrelevant to a deployment: `attach` and
 /// `develop` are for `compose up` and `compose watch`.
 const NOT_READ_HERE: &str =
     "container_name links env_file label_file extends profiles expose attach develop";
 
-/// The stack `name`. Without `with_data`, the data of secrets and configs is not read, and is left
-/// out. `basis` is what the cluster says about the stack.
+/// Converts the project to the stack `name`. Without `with_data`, the data of secrets and configs
+/// is not read, and is left out. `basis` is what the cluster reports about the stack.
 ///
 /// # Errors
-/// All that is wrong with the files, each on a line that begins with `FILE:LINE`.
+/// The error lists every problem in the files, each on a line that begins with `FILE:LINE`.
 pub fn convert(
     project: &Project<'_>,
     name: &str,
@@ -85,8 +85,8 @@ fn stack(
         wire::Dialect::Compose => Dialect::Compose,
     };
     top.take(extensions::PATHS);
-    // The client has chosen its target by now, so `x-targets` is only validated. The project's name
-    // is passed as empty, because the stack's name has taken its place.
+    // The client has already chosen its target, so `x-targets` is only validated. The project name
+    // is passed as empty, because the stack name has replaced it.
     targets::read(top.take(keys::TARGETS).filter(|node| !node.is_standalone()), "");
     let written = top.entries("services");
     if let Some((_, node)) = written.get(SERVICES_MAX) {
@@ -301,7 +301,8 @@ impl Context<'_> {
         }
     }
 
-    /// Settings reach the cluster only with a service that mounts their volume.
+    /// Warns about the settings of volumes that no service mounts. Such settings never reach the
+    /// cluster, because they are sent as part of a service.
     fn warn_of_unused_policies(&self, services: &[Service]) {
         let used: BTreeSet<_> =
             services.iter().flat_map(|service| service.spec.shoal.volumes.keys()).collect();
@@ -319,7 +320,7 @@ impl Context<'_> {
             || self.project.root.get("services").is_some_and(|all| all.get(key).is_some())
     }
 
-    /// The name in the cluster of the secret with this key.
+    /// Returns the cluster name of the secret with this key.
     fn secret_name(&self, key: &str) -> Option<String> {
         self.secrets.iter().find(|(known, _)| *known == key).map(|(_, it)| it.name.clone())
     }
@@ -364,8 +365,8 @@ impl Context<'_> {
         Ok(Some(Dependency { service: self.stack.service(key), condition, required, restart }))
     }
 
-    /// The secrets or configs of the stack. Those that only builds and disabled services use stay
-    /// out of the cluster.
+    /// Returns the stack's secrets or configs. Those that are used only by builds and disabled
+    /// services are not sent to the cluster.
     fn files(&self, kind: SecretKind) -> Vec<Secret> {
         let enabled = self.project.root.get("services").map(Node::children).unwrap_or_default();
         let builds = enabled.iter().filter_map(|service| service.get("build"));
@@ -419,7 +420,7 @@ impl Context<'_> {
     }
 }
 
-/// Gives `spec` the settings of its labels, and of the keys that mean the same as labels.
+/// Applies to `spec` the settings from its labels, and from the keys that are equivalent to labels.
 fn add_labelled_settings(spec: &mut ServiceSpec, fields: &mut Fields<'_>, service: &Node) {
     let spec_with = |labels| ServiceSpec { labels, ..ServiceSpec::default() };
     label_keys::add(&mut spec.labels, fields, keys::SERVICE_LABELS, spec_with);
@@ -429,7 +430,7 @@ fn add_labelled_settings(spec: &mut ServiceSpec, fields: &mut Fields<'_>, servic
     }
 }
 
-/// Reads the keys of a service that become no part of its spec.
+/// Reads the service keys that don't become part of the spec.
 fn finish(mut service: Fields<'_>) {
     for (keys, why) in DISREGARDED {
         service.disregard(keys, why);
@@ -491,8 +492,8 @@ fn pull(node: &Node, has_build: bool) -> Result<Pull> {
     }
 }
 
-/// Puts each service after those that it depends on. Swarm has no order, so a cycle is cut and not
-/// refused.
+/// Sorts the services so that each comes after its dependencies. Swarm ignores dependency order, so
+/// a cycle is broken instead of being rejected.
 fn in_order(mut left: Vec<(&Node, Service)>) -> Vec<Service> {
     let mut ordered = Vec::new();
     while !left.is_empty() {
@@ -513,8 +514,8 @@ fn in_order(mut left: Vec<(&Node, Service)>) -> Vec<Service> {
         }
         let mut ready: Vec<_>;
         (ready, left) = left.into_iter().partition(|(_, it)| awaited(it).is_none());
-        // Services with an affinity come last. One that must be apart from another could otherwise
-        // take all nodes before the other has any.
+        // Services with an affinity or anti-affinity come last. Otherwise a service with an
+        // anti-affinity could occupy all nodes before the other service is placed on any.
         ready.sort_by_key(|(_, it)| it.spec.shoal.near.len() + it.spec.shoal.apart.len() > 0);
         ordered.extend(ready.into_iter().map(|(_, service)| service));
     }

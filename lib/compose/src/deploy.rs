@@ -1,4 +1,4 @@
-//! The key `deploy` of a service, and the keys beside it that mean the same.
+//! Reads a service's `deploy` key, and the service-level keys that are equivalent to parts of it.
 
 use crate::error::Result;
 use crate::fields::{Fields, each, word};
@@ -19,7 +19,7 @@ use shoal_wire::docker::task_spec::{
 };
 use shoal_wire::go::is_default;
 
-/// The kind of CDI devices, and the generic resource, that requests for GPUs become.
+/// The CDI device kind, and the generic resource, that GPU requests are converted to.
 const GPU_DEVICES: &str = "nvidia.com/gpu";
 const GPU_RESOURCE: &str = "gpu";
 
@@ -39,8 +39,8 @@ pub(crate) fn deployment(service: &mut Fields<'_>) -> ServiceSpec {
     hardware
         .devices
         .extend(each(service.items("devices"), container::device).into_iter().flatten());
-    // As with cron, a run that fails is not repeated before its next time, unless the file asks for
-    // that.
+    // As with cron, a failed run is not retried before its next scheduled time, unless the file
+    // asks for that.
     let never = || RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
     let restart = service.read("restart", restart).or_else(|| schedule.is_some().then(never));
     let placement = Placement {
@@ -101,7 +101,7 @@ fn unless_empty<T: Default + PartialEq>(value: T) -> Option<T> {
     (!is_default(&value)).then_some(value)
 }
 
-/// A setting with two keys, which must not contradict each other.
+/// Reads a setting that can be given under either of two keys. If both are given, they must agree.
 fn either<T: PartialEq>(
     long: Option<&Node>,
     short: Option<&Node>,
@@ -140,7 +140,7 @@ fn mode(deploy: &mut Fields<'_>, service: &mut Fields<'_>, has_schedule: bool) -
             mode.replicated_job =
                 Some(ReplicatedJob { max_concurrent: count, total_completions: count });
         }
-        // Without a number, a service that exists keeps its own.
+        // If the file gives no replica count, an existing service keeps its current count.
         _ => mode.replicated = Some(Replicated { replicas }),
     }
     mode
@@ -218,7 +218,7 @@ fn restart(node: &Node) -> Result<Option<RestartPolicy>> {
 }
 
 fn restart_policy(node: &Node) -> Result<RestartPolicy> {
-    /// Compose also takes the words of `restart`.
+    /// Reads a restart condition. Compose also accepts the values of the `restart` key here.
     fn condition(node: &Node) -> Result<RestartCondition> {
         let words = [RestartCondition::None, RestartCondition::OnFailure, RestartCondition::Any];
         match node.text()? {
@@ -337,7 +337,7 @@ fn generic(fields: &mut Fields<'_>) -> GenericResource {
     GenericResource { discrete_resource_spec: Some(discrete), named_resource_spec: None }
 }
 
-/// Swarm ignores the key, so a weight that is too large is lowered and not refused.
+/// Swarm ignores this key, so a weight that is too large is clamped instead of rejected.
 fn cpu_shares(node: &Node) -> Result<u16> {
     Ok(read::count(node)?.try_into().unwrap_or_else(|_| {
         node.warn(format!("the weight is lowered to {}, the largest that a service has", u16::MAX));
@@ -352,7 +352,7 @@ fn cpu_quota(service: &mut Fields<'_>) -> Option<i64> {
     Some(quota?.saturating_mul(1_000_000_000) / period.unwrap_or(CPU_PERIOD_DEFAULT_US))
 }
 
-/// The file counts memory and swap together, and the API only the swap.
+/// The Compose file gives the total of memory and swap, but the API takes only the swap.
 fn swap(node: &Node, memory: Option<i64>) -> Result<Option<i64>> {
     match (node.text()?, memory) {
         ("0", _) | ("-1", None) => return Ok(None),

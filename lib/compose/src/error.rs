@@ -6,11 +6,11 @@ use std::path::Path;
 /// Why Compose files can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// One problem on each line. A line begins with `FILE:LINE` if the problem has a place.
+    /// One problem per line. A line begins with `FILE:LINE` if the problem has a location.
     #[error("{0}")]
     Invalid(String),
-    /// A value is wrong, and the report has its error already. Public functions return that report
-    /// instead.
+    /// A value is invalid, and its error is already in the report. Public functions return that
+    /// report instead.
     #[error("the files have errors")]
     Reported,
 }

@@ -1,8 +1,8 @@
-//! The keys that begin with `x-`. Any such key is valid, so one that was meant for Shoal would be
-//! dropped without a word.
+//! Checks the extension keys, which begin with `x-`. Any such key is valid, so a mistyped key that
+//! was meant for Shoal would be silently ignored.
 //!
-//! A key gets a warning if it is one of Shoal's in the wrong place, a misspelling of one, or a
-//! guess at one. All others are the user's own.
+//! A key gets a warning if it is a Shoal key in the wrong place, a misspelling of one, or a guess
+//! at one. All other extension keys belong to the user.
 
 use crate::keys::{self, Key};
 use crate::node::Node;
@@ -22,8 +22,8 @@ const EXTENSIONS: [(&str, &[Key]); 5] = [
     ("secret or a config", keys::SECRET),
 ];
 
-/// Words that show what a key was meant for, each row with the way to say it. The first row with
-/// one of a key's words counts.
+/// Words that hint at what a key was meant for, each row with the correct way to express that. The
+/// first row that contains one of the key's words is used.
 const GUESSES: [(&str, &str); 19] = [
     ("backup restic", "backups are `x-backup`, under a volume"),
     (
@@ -86,8 +86,8 @@ const GUESSES: [(&str, &str); 19] = [
     ("shoal", "Shoal's keys have no prefix but `x-`, such as `x-routes` and `x-schedule`"),
 ];
 
-/// The mappings of a service that take any key, so that one of Shoal's that is indented too far
-/// becomes an entry.
+/// The mappings in a service that accept any key. A Shoal key that is indented too far silently
+/// becomes an entry of such a mapping.
 const OPEN_MAPPINGS: [&[&str]; 5] = [
     &["environment"],
     &["labels"],
@@ -102,8 +102,8 @@ pub(crate) fn is_users_own(key: &str) -> bool {
         && !EXTENSIONS.iter().any(|(_, keys)| keys.iter().any(|own| own.name == key))
 }
 
-/// Warns of a key that nobody has read, if it was probably meant for Shoal. `known` has the keys of
-/// its mapping.
+/// Warns about an unconsumed key if it was probably meant for Shoal. `known` lists the valid keys
+/// of its mapping.
 pub(crate) fn warn_if_mistaken(key: &str, node: &Node, known: &[&str]) {
     let place = Node { key: key.into(), ..node.with_text("") };
     let mut beside = known.iter().filter(|own| own.starts_with("x-"));
@@ -121,14 +121,14 @@ pub(crate) fn warn_if_mistaken(key: &str, node: &Node, known: &[&str]) {
     }
 }
 
-/// Records that a key without effect was meant for routes, if `key` is that one or nearly so.
+/// If `key` is `x-routes` or a near miss, records that a key meant for routes was ignored.
 fn note_routes(node: &Node, key: &str) {
     if is_close(key, ROUTES) {
         node.source.report.has_ignored_routes.set(true);
     }
 }
 
-/// Warns of a key in a place where Shoal has none, if it is one of Shoal's or nearly so.
+/// Warns if `key` is a Shoal key or a near miss, in a place where Shoal has no keys.
 pub(crate) fn warn_if_misplaced(key: &str, node: &Node) {
     if let Some(advice) = misplaced(key) {
         note_routes(node, key);
@@ -147,7 +147,7 @@ pub(crate) fn check_open_mappings(service: &Node) {
     }
 }
 
-/// Where the key belongs, if it is one of Shoal's or nearly so.
+/// If `key` is a Shoal key or a near miss, returns where it belongs.
 fn misplaced(key: &str) -> Option<String> {
     if let Some(own) = keys::TOP.iter().map(|own| own.name).find(|own| is_close(key, own)) {
         return Some(format!("write `{own}` at the top level of the file"));
@@ -168,7 +168,7 @@ fn is_close(key: &str, own: &str) -> bool {
         && strsim::damerau_levenshtein(&key.to_lowercase(), own) <= slips_max
 }
 
-/// The way to say what the key seems to ask for.
+/// Returns the correct way to express what the key seems to ask for.
 fn guessed(key: &str) -> Option<&'static str> {
     let key = key.to_lowercase();
     let has_word = |word: &str| {

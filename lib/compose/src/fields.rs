@@ -1,6 +1,8 @@
-//! Reads a mapping key by key. A key that nobody has taken is an error, unless it begins with `x-`.
+//! Reads a mapping key by key. A key that is never consumed is an error, unless it begins with
+//! `x-`.
 //!
-//! A wrong value goes into the report and counts as absent, so that the other keys are still read.
+//! An invalid value is added to the report and treated as absent, so that the other keys are still
+//! read.
 
 use crate::error::{Error, Result};
 use crate::extensions;
@@ -12,7 +14,7 @@ use std::fmt::Display;
 #[derive(Default)]
 pub(crate) struct Fields<'a> {
     left: BTreeMap<&'a str, &'a Node>,
-    /// The keys that were asked for, to suggest one in place of an unknown key.
+    /// The keys that callers have requested, used to suggest a replacement for an unknown key.
     known: Vec<&'static str>,
 }
 
@@ -27,7 +29,7 @@ impl<'a> Fields<'a> {
         self.left.remove(key).filter(|node| !node.is_null())
     }
 
-    /// A key that `owner`, the mapping itself, must have.
+    /// Consumes a required key. `owner` is the mapping's own node.
     pub(crate) fn required(&mut self, key: &'static str, owner: &Node) -> Result<&'a Node> {
         self.take(key).ok_or_else(|| {
             let typo = self.left.keys().find(|other| !suggestion(other, [key]).is_empty());
@@ -36,7 +38,7 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// What `read` makes of a key, unless it is absent or wrong.
+    /// Parses a key's value with `read`. Returns `None` if the key is absent or invalid.
     pub(crate) fn with<T>(
         &mut self,
         key: &'static str,
@@ -76,7 +78,7 @@ impl<'a> Fields<'a> {
         self.read(key, |node| word(node, words))
     }
 
-    /// Reads a whole mapping with `read`, and reports the keys that it has not taken.
+    /// Reads a whole mapping with `read`, and reports the keys that `read` did not consume.
     pub(crate) fn whole<T>(node: &'a Node, read: impl FnOnce(&mut Self) -> T) -> Result<T> {
         let mut fields = Self::of(node)?;
         let value = read(&mut fields);
@@ -92,15 +94,15 @@ impl<'a> Fields<'a> {
         value
     }
 
-    /// Takes `keys`, which have spaces between them, and warns of each that it has no effect.
+    /// Consumes the space-separated `keys`, and warns that each has no effect.
     pub(crate) fn disregard(&mut self, keys: &'static str, why: &str) {
         for node in keys.split_whitespace().filter_map(|key| self.take(key)) {
             node.disregard(why);
         }
     }
 
-    /// Like [`Self::done`], for the top of a file. A key there often holds an anchor, and is named
-    /// after its use.
+    /// Like [`Self::done`], for the top level of a file. An `x-` key there often just defines an
+    /// anchor and is named after its use, so keys with anchors get no warning.
     pub(crate) fn done_at_top(mut self) {
         for (key, node) in self.left.iter().filter(|(_, node)| !node.has_anchor()) {
             extensions::warn_if_misplaced(key, node);
@@ -127,7 +129,8 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// One of `words`. As in Docker, the empty text of a variable that is not set counts as absent.
+/// Reads one of `words`. As in Docker, an empty string, as from an unset variable, counts as
+/// absent.
 pub(crate) fn word<T: Copy + Display>(node: &Node, words: &[T]) -> Result<Option<T>> {
     let text = node.text()?;
     let spelled = Vec::from_iter(words.iter().map(T::to_string));
@@ -140,7 +143,7 @@ pub(crate) fn word<T: Copy + Display>(node: &Node, words: &[T]) -> Result<Option
     }
 }
 
-/// What `read` makes of each item that is right. The others are reported.
+/// Parses each item with `read`, and returns the valid ones. Invalid items are reported.
 pub(crate) fn each<'a, T>(
     items: impl IntoIterator<Item = &'a Node>,
     mut read: impl FnMut(&'a Node) -> Result<T>,

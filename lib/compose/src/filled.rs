@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-/// The variables that describe this computer and this command. The cluster never gives or gets one.
+/// The variables that describe this computer and this command. They are never stored in the
+/// cluster, or read from it.
 pub(crate) const OF_COMMAND: [&str; 3] = ["HOME", "PWD", "COMPOSE_PROJECT_NAME"];
 
 pub(crate) type Variables = BTreeMap<String, Filled>;
@@ -14,11 +15,12 @@ pub(crate) type Variables = BTreeMap<String, Filled>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Filled {
     pub(crate) text: String,
-    /// The parts of the text that are values, in their order.
+    /// The ranges of the text that are variable values, in order.
     pub(crate) spans: Vec<(Range<usize>, Rc<Variable>)>,
-    /// The parts that stand for a variable without a value, each before those inside of it.
+    /// The ranges of the text that are defaults for unset variables. Outer ranges come before
+    /// nested ones.
     pub(crate) defaults: Vec<(Range<usize>, VariableKey)>,
-    /// The variables whose values the text has, also by way of other variables.
+    /// The variables whose values appear in the text, directly or through other variables.
     pub(crate) shown: Vec<Rc<Variable>>,
     /// The variables that were only tested for having a value, as in `${NAME:+other}`.
     pub(crate) tested: Vec<Rc<Variable>>,
@@ -29,7 +31,7 @@ pub(crate) struct Variable {
     pub(crate) key: VariableKey,
     pub(crate) value: String,
     pub(crate) origin: Origin,
-    /// The values of the cluster that its line in a file has used.
+    /// The values from the cluster that this variable's line in an env file used.
     pub(crate) inputs: Vec<Rc<Variable>>,
 }
 
@@ -43,7 +45,7 @@ pub(crate) enum Origin {
     /// Any other file of this computer.
     Local,
     Cluster,
-    /// The cluster knows the variable, and tells nobody its value.
+    /// The cluster stores the variable, but never reveals its value.
     Hidden,
     Unset,
 }
@@ -71,7 +73,8 @@ impl Filled {
         let all = self.shown.iter().chain(&self.tested);
         let inputs = all.filter(|it| it.is_from_cluster()).cloned().collect();
         let variable = Rc::new(Variable { key, value: self.text.clone(), origin, inputs });
-        // A line in git is like a text of the Compose file, and keeps the places of its values.
+        // A line in a git-tracked file is treated like text in the Compose file, so it keeps the
+        // positions of its variable values.
         let keeps_spans = origin == Origin::Git && !self.spans.is_empty();
         if !is_of_command && !keeps_spans && origin != Origin::Unset {
             self.spans = vec![(0..self.text.len(), variable.clone())];
@@ -93,16 +96,17 @@ impl Filled {
         self.tested.extend(other.tested);
     }
 
-    /// Notes that the text stands for a variable without a value.
+    /// Records that the text is the default for the unset variable `name`.
     pub(crate) fn in_place_of(mut self, name: &str) -> Self {
         let key = VariableKey { file: String::new(), name: name.to_owned() };
         self.defaults.insert(0, (0..self.text.len(), key));
         self
     }
 
-    /// The text in the form in which the cluster can give each of its variables a new value.
+    /// Splits the text into pieces, so that the cluster can later substitute a new value for each
+    /// variable.
     pub(crate) fn secret_pieces(&self) -> Vec<SecretPiece> {
-        // Each mark has the text that it takes up, its variable, and the end of its default.
+        // Each mark consists of its range in the text, its variable, and the end of its default.
         let mut marks: Vec<(Range<usize>, Option<&VariableKey>, usize)> = Vec::new();
         for (at, key) in &self.defaults {
             marks.extend([(at.start..at.start, Some(key), at.end), (at.end..at.end, None, 0)]);
@@ -129,7 +133,7 @@ impl Filled {
         pieces.collect()
     }
 
-    /// Notes that the text was chosen by whether `other` has a value.
+    /// Records that the text was chosen depending on whether `other` has a value.
     pub(crate) fn after_testing(mut self, other: Option<Self>) -> Self {
         self.tested.extend(other.and_then(|mut other| other.shown.pop()));
         self
@@ -144,7 +148,7 @@ impl Filled {
         self.first_of(origin).is_some()
     }
 
-    /// About how much memory a copy takes.
+    /// Returns the approximate memory size of a copy.
     pub(crate) fn bytes(&self) -> usize {
         let uses = self.spans.len() + self.defaults.len() + self.shown.len() + self.tested.len();
         self.text.len() + uses * size_of::<Variable>()

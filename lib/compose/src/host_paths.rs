@@ -1,4 +1,5 @@
-//! Gives each bind of a server's path the rule that makes it behave as on one machine.
+//! Adds a rule to each bind mount of a server path, so that the mount behaves as it would on a
+//! single machine.
 
 use crate::node::Node;
 use crate::read;
@@ -13,17 +14,17 @@ use shoal_wire::docker::settings::Together;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The key of a mount that says that its source is the same on all nodes.
+/// The mount key which declares that the source is the same on all nodes.
 pub(crate) const SHARED: &str = "x-shared";
 
-/// The key of a mount that lets the first deployment make its source. The short syntax implies it.
+/// The mount key that lets the first deployment create the source. The short syntax implies it.
 pub(crate) const CREATE: &str = "x-create";
 
-/// The key of a mount whose value `false` says that the data is for sharing.
+/// The mount key whose value `false` declares that the data may have several writers.
 pub(crate) const ONE_WRITER: &str = "x-one-writer";
 
-/// Adds the rules to the services, each of which comes with its place in the file. A rule that a
-/// label has set stays.
+/// Adds the rules to the services, each of which is paired with its node in the file. A rule that
+/// was set by a label is kept.
 pub(crate) fn with_rules(
     mut services: Vec<(&Node, Service)>,
     dialect: Dialect,
@@ -74,7 +75,7 @@ fn binds(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
     mounts.filter(|mount| mount.kind == Some(MountType::Bind))
 }
 
-/// Whether a placeholder gives the next task another path anyway, or names the node.
+/// Whether `source` has a template placeholder that differs for each task, or that names the node.
 fn is_for_one_task(source: &str) -> bool {
     source.contains("{{")
         && [".Task.ID", ".Task.Name", ".Node"].iter().any(|it| source.contains(it))

@@ -1,12 +1,12 @@
-//! Go's YAML reader ignores indentation inside brackets and quotes, which YAML itself does not.
-//! Files are tested with that reader, so one that is not valid gets a second try with those lines
-//! indented.
+//! Go's YAML parser ignores indentation inside brackets and quotes, although the YAML spec does
+//! not. Compose files are tested with that parser, so an invalid file is parsed again with those
+//! lines indented.
 
-/// A deeper value is not repaired, so that a file can't grow much.
+/// Values that are indented further than this are not repaired, so that a file can't grow much.
 const MARGIN_MAX: usize = 64;
 
-/// `text` with the same lines and values, and every line that continues a bracket or a quote deeper
-/// than its key.
+/// Returns `text` with each continuation line of a bracket or a quote indented deeper than its key.
+/// Lines and values are otherwise unchanged.
 pub(crate) fn indented(text: &str) -> String {
     let mut out = String::new();
     let mut flow = Flow::default();
@@ -83,7 +83,8 @@ fn after_key(text: &str) -> Option<&str> {
 struct Flow {
     depth: usize,
     quote: Option<char>,
-    /// The last letter is part of a plain scalar, so a quote after it is one too.
+    /// Whether the last character was part of a plain scalar. A quote that follows it is then part
+    /// of that scalar too.
     in_plain: bool,
 }
 

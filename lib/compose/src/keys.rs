@@ -1,5 +1,6 @@
-//! Shoal's own keys of a Compose file. The loader knows them by these tables, and `schema` writes
-//! them down for editors. Words and inner keys come from the types that the values are read into.
+//! Shoal's own Compose keys. The loader recognizes them from these tables, and `schema` exports
+//! them for editors. Enum values and nested keys come from the types that the values are parsed
+//! into.
 
 use Shape::{Either, Flag, List, Named, Object, Settings, Value, Words};
 use shoal_wire::Word;
@@ -13,7 +14,7 @@ use shoal_wire::v1::stack::Dialect;
 pub(crate) struct Key {
     pub(crate) name: &'static str,
     pub(crate) shape: Shape,
-    /// What an editor says about it.
+    /// The description that an editor shows for the key.
     pub(crate) about: &'static str,
 }
 
@@ -29,8 +30,8 @@ pub(crate) enum Shape {
     Named(&'static Shape),
     /// A mapping with these keys.
     Object(&'static [Key]),
-    /// The value of the main key alone, or a mapping of that key and others. These may be written
-    /// with `-` or `_`.
+    /// Either the main key's value alone, or a mapping of the main key and others. The keys may be
+    /// written with `-` or `_`.
     Settings(&'static str, fn() -> Vec<(&'static str, Shape)>),
     Either(&'static [Shape]),
 }
@@ -82,7 +83,7 @@ pub(crate) const SERVICE: &[Key] = &[
     ),
 ];
 
-/// The keys of a service that may also stand under its `deploy`.
+/// The service keys that may also appear under `deploy`.
 pub(crate) const DEPLOY: &[Key] = &[
     key("x-autoscale", Settings("replicas", || listed(autoscale::KEYS)), "Scales with the load."),
     key(
@@ -137,7 +138,7 @@ pub(crate) const SERVICE_LABELS: &[Key] = &[
     key("x-update-deadline", Value, "An update without progress for this long has failed."),
 ];
 
-/// The keys of a secret or a config. They too mean the same as labels.
+/// The keys of a secret or a config. These are also equivalent to labels.
 pub(crate) const SECRET: &[Key] =
     &[key("x-on-change", Value, "How tasks get new data: restart, signal=NAME or none.")];
 

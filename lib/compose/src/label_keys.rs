@@ -9,8 +9,8 @@ use crate::read;
 use shoal_wire::docker::labels::HasSettings;
 use shoal_wire::docker::value::Labels;
 
-/// Adds a label for each of `keys` that `fields` has. `spec_with` makes a spec that has only the
-/// given labels, so that a wrong value is reported at its own line.
+/// Adds a label for each of `keys` that is present in `fields`. `spec_with` builds a spec with only
+/// the given labels, so that an invalid value is reported at its own line.
 pub(crate) fn add<T: HasSettings>(
     labels: &mut Labels,
     fields: &mut Fields<'_>,

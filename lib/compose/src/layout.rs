@@ -1,4 +1,4 @@
-//! Writes the resolved tree in the order, with the comments and in the words of the user's file.
+//! Writes the resolved tree, preserving the order, the comments and the wording of the user's file.
 //!
 //! Two trees are compared. `written` is what the user's text means on its own, without variables or
 //! other files. `resolved` is what is deployed. Where they agree, the user's lines are copied.
@@ -43,7 +43,8 @@ impl<'a> Writer<'a> {
     fn top_level(&mut self, top: &Outline<'a>, written: &Node, resolved: &Node) {
         let keys = keys_by_line(written);
         let key_of = |entry: &Entry<'_>| keys.get(&entry.lines.first).copied();
-        // Through an alias, any of the user's own keys may hold the data of a secret.
+        // Any of the user's own `x-` keys may contain a secret's data, which the secret includes
+        // through an alias.
         let keeps_own_keys = match top.entries.iter().find(|it| key_of(it) == Some("secrets")) {
             Some(entry) => !entry.lines.all.iter().any(|line| line.contains('*')),
             None => written.get("secrets").is_none(),
@@ -119,8 +120,8 @@ impl<'a> Writer<'a> {
         for entry in &outline.entries {
             if entry.is_merge() {
                 self.remarks(entry.above);
-                // A YAML merge (`<<`) is copied only if it can't bring back a key that the resolved
-                // tree has dropped, such as `env_file`.
+                // A YAML merge (`<<`) is copied only if it can't reintroduce a key that the
+                // resolved tree has dropped, such as `env_file`.
                 let own = yaml::in_order(written);
                 if own.iter().all(|(key, _)| child(resolved, key).is_some()) && self.can_copy(entry)
                 {
@@ -175,8 +176,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Whether the lines need no variable and no anchor that is gone, and all their comments may be
-    /// kept.
+    /// Whether the entry's lines can be copied verbatim: they use no variable and no dropped
+    /// anchor, and all their comments are safe to keep.
     fn can_copy(&self, entry: &Entry<'a>) -> bool {
         let own: BTreeSet<_> = entry.names_after('&').into_iter().collect();
         let is_lost = |name: &str| {
@@ -195,7 +196,8 @@ impl<'a> Writer<'a> {
         self.out.extend(entry.lines.all.iter().copied());
     }
 
-    /// Notes that the entry's anchors are gone. An earlier anchor may have the same name.
+    /// Records that the entry's anchors were dropped. This matters because an earlier anchor may
+    /// have the same name.
     fn forget(&mut self, entry: &Entry<'a>) {
         for name in entry.names_after('&') {
             self.copied.remove(name);
@@ -230,7 +232,8 @@ impl<'a> Writer<'a> {
         self.out.push('\n');
     }
 
-    /// Copies comments and blank lines. If one of them may be secret, then so may those around it.
+    /// Copies comments and blank lines. If any of them may contain a secret, none is copied,
+    /// because its neighbours may be secret too.
     fn remarks(&mut self, lines: &[&str]) {
         if !lines.iter().any(|line| self.is_secret(line)) {
             self.out.extend(lines.iter().copied());

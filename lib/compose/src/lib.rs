@@ -1,10 +1,11 @@
 //! Converts files of the Compose Specification to the objects of a stack. See
 //! docs/reference/stacks.md.
 //!
-//! `load` merges all files into one tree, and `convert` makes specs from that tree. This crate does
-//! no I/O and knows nothing of the cluster: files and variables come in through [`Input`]. `stored`
-//! writes the file that is kept with a version, which never has the data of a secret.
-//! `supply` adds the variables that the cluster stores, and `taken` says what it is to store next.
+//! `load` merges all files into one tree, and `convert` builds specs from that tree. This crate
+//! does no I/O and knows nothing of the cluster: files and variables come in through [`Input`].
+//! `stored` writes the file that is kept with a version, which never contains secret data. `supply`
+//! adds the variables that the cluster stores, and `taken` determines which variables the cluster
+//! should store next.
 //!
 //! No key is dropped silently. A key that has no effect here gets a warning with its file and line,
 //! so that files which Docker runs also run here. It is an error only if the service would have

@@ -1,6 +1,6 @@
-//! Gives services the lifecycle that their containers would have under Compose, and refuses what
-//! depends on things that a task can't have: a fixed address, hooks, and the namespaces of another
-//! container.
+//! Gives services the lifecycle that their containers would have under Compose. Rejects settings
+//! that need something a task can't have: a fixed address, hooks, or another container's
+//! namespaces.
 
 use crate::node::Node;
 use shoal_model::spec::exposed::ExposedPorts;
@@ -20,7 +20,7 @@ pub(crate) fn add(spec: &mut ServiceSpec, service: &Node) {
             .all(|key| service.get(key).is_none_or(Node::is_null));
 }
 
-/// An item of `expose`. Compose lets a malformed one pass too.
+/// Reads an item of `expose`. A malformed item is ignored, as in Compose.
 fn exposed_ports(node: &Node) -> Option<String> {
     let ports = node.as_text().and_then(ExposedPorts::parse);
     if ports.is_none() {
@@ -29,7 +29,7 @@ fn exposed_ports(node: &Node) -> Option<String> {
     ports.map(|ports| ports.to_string())
 }
 
-/// Refuses what would start, and then not work.
+/// Rejects services that would start, but then not work.
 pub(crate) fn check(root: &Node, services: &[(&str, &Node)]) {
     let mut owners = BTreeMap::new();
     for &(key, service) in services {

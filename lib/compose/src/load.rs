@@ -1,4 +1,5 @@
-//! Makes one tree of many files: variables, `extends`, merging, `include`, profiles and env files.
+//! Merges many files into one tree. Handles variables, `extends`, merging, `include`, profiles and
+//! env files.
 
 use crate::error::{Error, Result};
 use crate::fields::{Fields, each};
@@ -32,8 +33,8 @@ pub struct Input<'a> {
     pub files: &'a [PathBuf],
     /// The files to read variables from instead of `.env`.
     pub env_files: &'a [PathBuf],
-    /// The files that a service reads if its `env_file` is the project's `.env`: those of a target.
-    /// If there are none, it reads `.env`.
+    /// The target's env files, which a service reads instead if its `env_file` is the project's
+    /// `.env`. If there are none, the service reads `.env`.
     pub target_env_files: &'a [PathBuf],
     pub profiles: &'a [String],
     pub variables: BTreeMap<String, String>,
@@ -54,7 +55,7 @@ pub struct Project<'a> {
     pub(crate) report: Rc<Report>,
     /// The path of the first Compose file.
     pub(crate) first_file: PathBuf,
-    /// What the relative paths of binds become, by their names.
+    /// How each relative bind mount path was resolved, keyed by the path's name.
     pub(crate) settled: BTreeMap<String, PathSource>,
     pub(crate) sources: VariableSources<'a>,
     lacks_values: bool,
@@ -76,7 +77,7 @@ impl Project<'_> {
         paths.chain(of_targets).chain([usual]).chain(self.env_paths.iter().cloned()).collect()
     }
 
-    /// Whether a variable or an env file was missing, which a cluster may have.
+    /// Whether a variable or an env file was missing locally. The cluster may have it stored.
     pub fn lacks_local_values(&self) -> bool {
         self.lacks_values
     }
@@ -111,7 +112,7 @@ pub struct Heading {
 /// the env files and secrets that a fresh clone lacks.
 ///
 /// # Errors
-/// A file is no YAML, or one of these keys is wrong.
+/// Fails if a file is not valid YAML, or if one of these keys is invalid.
 pub fn heading(input: &Input<'_>) -> Result<Heading> {
     let report = Rc::new(Report::default());
     let root = Loader::new(input, report.clone()).heading();
@@ -136,8 +137,8 @@ fn name_of(root: &Node) -> String {
     name.trim_start_matches(['-', '_']).to_owned()
 }
 
-/// Fails only if there is no tree to go on with. Other errors wait in the project, for those of the
-/// conversion.
+/// Loads the project. Fails only if no tree could be built. Other errors are kept in the project,
+/// and reported together with those of the conversion.
 pub fn load<'a>(input: &Input<'a>) -> Result<Project<'a>> {
     let report = Rc::new(Report::default());
     merged(input, VariableSources::default(), report.clone())
@@ -212,7 +213,8 @@ fn merged<'a>(
     })
 }
 
-/// A file, and the node that names it unless the command line does.
+/// A file, and the node that refers to it. There is no node if the file was named on the command
+/// line.
 struct Named<'a> {
     path: PathBuf,
     by: Option<&'a Node>,
@@ -256,8 +258,8 @@ impl<'a, 'b> Loader<'a, 'b> {
         }
     }
 
-    /// Merges files, each with those that it includes. Paths in all of them start at `dir`, or else
-    /// at the first file.
+    /// Merges the files, each with its includes. Relative paths in all of them are resolved from
+    /// `dir`, or else from the first file's directory.
     fn project(
         &mut self,
         files: &[Named<'_>],
@@ -298,7 +300,7 @@ impl<'a, 'b> Loader<'a, 'b> {
         Ok(root)
     }
 
-    /// Merges the files without any keys but those of a [`Heading`].
+    /// Merges the files, keeping only the keys of a [`Heading`].
     fn heading(&mut self) -> Result<Node> {
         let input = self.input;
         let named = |path: &PathBuf| Named::by_user(&input.dir, path);
@@ -385,8 +387,8 @@ impl<'a, 'b> Loader<'a, 'b> {
             .files
             .spend(bytes.sum())
             .map_err(|err| Error::file("load the project in", dir, &err))?;
-        // A variable of the environment that equals the local env file's counts as coming from that
-        // file, because a shell may have exported the file.
+        // If an environment variable has the same value as in the local env file, treat it as
+        // coming from that file, because a shell may have exported the file.
         let mut winning = outer.clone();
         winning.retain(|name, value| {
             let own = found.get(name).filter(|own| scope.is_empty() && own.has(Origin::Local));
@@ -397,8 +399,9 @@ impl<'a, 'b> Loader<'a, 'b> {
         self.sources.has_local_name |=
             name.is_some_and(|name| name.has(Origin::Local) && Some(name.text.as_str()) == stack);
         all.extend(found.into_iter().chain(winning));
-        // As in Compose, `COMPOSE_PROJECT_NAME` is set last, so the lines of `.env` have used that
-        // file's own value for it. Every checkout gets the same name, so its origin counts as git.
+        // As in Compose, `COMPOSE_PROJECT_NAME` is set last, so references to it within `.env` see
+        // that file's own value. Every checkout gets the same name, so its origin is recorded as
+        // git.
         if let Some(name) = stack.filter(|_| !outer.contains_key(PROJECT_NAME)) {
             all.insert(PROJECT_NAME.to_owned(), Filled::named(PROJECT_NAME, name, Origin::Git));
         }
@@ -439,8 +442,8 @@ impl<'a, 'b> Loader<'a, 'b> {
         Ok(documents)
     }
 
-    /// The service `name` of `document`, laid over the one that it extends. `chain` has the
-    /// services that led here.
+    /// Returns the service `name` of `document`, merged over the service that it extends. `chain`
+    /// lists the services that led here.
     fn extended(&mut self, document: &Node, name: &str, chain: &mut Vec<String>) -> Result<Node> {
         let written = document.get("services").and_then(|services| services.get(name));
         let written = written.ok_or_else(|| document.error(format!("no service `{name}`")))?;
@@ -574,7 +577,7 @@ impl<'a, 'b> Loader<'a, 'b> {
     }
 
     /// Adds the variables of one entry of `env_file` or `label_file`. Returns whether a target's
-    /// files have taken the place of `.env`, which they do only if `is_env`.
+    /// env files replaced `.env`, which happens only if `is_env`.
     fn env_file(&mut self, file: &Node, is_env: bool, found: &mut Variables) -> Result<bool> {
         let mut fields = Fields::of(file)?;
         let written = fields.required("path", file)?;
@@ -660,8 +663,8 @@ pub(crate) fn top_level(root: &Node) -> Result<Fields<'_>> {
     Ok(fields)
 }
 
-/// A service that others wait for to complete is a job. As in Compose, it is not restarted unless
-/// it says so.
+/// Turns each service whose completion others wait for into a job. As in Compose, it is not
+/// restarted unless its own settings ask for that.
 pub(crate) fn imply_jobs(services: &mut Entries) {
     let mut awaited = Vec::new();
     for dependencies in services.values().filter_map(|service| service.get("depends_on")) {

@@ -48,7 +48,8 @@ pub(crate) fn volume(key: &str, node: &Node, stack: Namespace<'_>) -> Result<Dec
         options.labels = stack.labelled(fields.read("labels", read::pairs));
         options.driver_config.options = fields.read("driver_opts", read::pairs);
     }
-    // A node that lacks an external volume would otherwise make a local one, with other data.
+    // Otherwise a node that lacks an external volume would create a local volume instead, with
+    // different data.
     if !is_external || driver != "local" {
         options.driver_config.name = driver;
     }
@@ -235,8 +236,8 @@ impl<'a> Declared<'a> {
         fields.done();
         spec.labels_to_settings().map_err(|err| node.error(err))?;
         sources.iter().flatten().try_for_each(|source| source.text().map(drop))?;
-        // The file that is stored with a stack's version no longer has the `content` of its
-        // secrets.
+        // In the file that is stored with a stack's version, the `content` of secrets has been
+        // removed.
         let count = sources.iter().flatten().count();
         if count > 1 || (count == 0 && !node.is_standalone()) {
             return Err(
@@ -246,8 +247,8 @@ impl<'a> Declared<'a> {
         Ok(Self { name, node, spec: Some(spec) })
     }
 
-    /// Whether the data is out of reach, so that the cluster has to keep what it has. Warns of a
-    /// source that is not read.
+    /// Whether the data is unavailable here, so that the cluster must keep its existing data. Warns
+    /// about a source that is not read.
     pub(crate) fn keeps_data(&self) -> bool {
         let keeps = self.node.is_standalone() && self.node.get("content").is_none();
         let source = self.node.get("file").or(self.node.get("environment"));
@@ -257,7 +258,8 @@ impl<'a> Declared<'a> {
         keeps
     }
 
-    /// Whether the cluster has this secret, and this computer lacks what its data is made of.
+    /// Whether the cluster has this secret, and this computer lacks the inputs from which its data
+    /// is built.
     pub(crate) fn lacks_inputs(&self, sources: &VariableSources<'_>, files: &Files<'_>) -> bool {
         let supply = sources.supply.filter(|supply| supply.stored.secrets.contains(&self.name));
         let Some(supply) = supply else { return false };

@@ -1,4 +1,4 @@
-//! Networks, a service's place in them, and its published ports.
+//! Networks, a service's network attachments, and its published ports.
 
 use crate::error::Result;
 use crate::fields::{Fields, Section, each, word};
@@ -21,15 +21,15 @@ pub(crate) const DEFAULT: &str = "default";
 /// by port.
 const PORTS_MAX: usize = 1_024;
 
-/// Options of a bridge that keep traffic out, each with the value that keeps nothing out. An
-/// overlay lacks them.
+/// Bridge options that block traffic, each with the value that blocks nothing. An overlay network
+/// does not support them.
 const BRIDGE_PROTECTIONS: [(&str, &str); 3] = [
     ("com.docker.network.bridge.enable_icc", "true"),
     ("com.docker.network.bridge.enable_ip_masquerade", "true"),
     ("com.docker.network.bridge.host_binding_ipv4", "0.0.0.0"),
 ];
 
-/// How the ports of a service can be published, which its networks decide.
+/// How a service's ports can be published. This depends on its networks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
     Cluster,
@@ -46,7 +46,7 @@ pub(crate) fn identity<'a>(
     key: &'a str,
     stack: Namespace<'_>,
 ) -> Result<(String, bool)> {
-    // As in Docker, the empty text of a variable that is not set counts as absent.
+    // As in Docker, an empty string, as from an unset variable, counts as absent.
     let name_in =
         |fields: &mut Fields<'a>| fields.with("name", Node::name).filter(|it| !it.is_empty());
     let mut name = name_in(fields);
@@ -126,8 +126,8 @@ fn driver(node: &Node, dialect: Dialect) -> Result<&str> {
     }
 }
 
-/// With `is_on_lan` the addresses are those of a real network, where other machines have the
-/// reserved ones.
+/// Reads the IPAM settings. With `is_on_lan`, the addresses belong to a physical network, where
+/// other machines use the reserved addresses.
 fn ipam(fields: &mut Fields<'_>, is_on_lan: bool) -> Ipam {
     let subnet = |fields: &mut Fields<'_>| {
         if !is_on_lan {
@@ -152,8 +152,8 @@ fn private_name(service: &str, stack: Namespace<'_>) -> String {
     format!("{}_none", stack.service(service))
 }
 
-/// The network of a service with `network_mode: none`. A task needs one, so it gets an internal one
-/// of its own.
+/// Returns the network for a service with `network_mode: none`. A task needs a network, so the
+/// service gets an internal one of its own.
 pub(crate) fn private(key: &str, service: &Node, stack: Namespace<'_>) -> Option<Network> {
     let mode = service.get("network_mode").filter(|mode| mode.as_text() == Some("none"))?;
     let settings = mode.with_texts(&[("name", &private_name(key, stack)), ("internal", "true")]);
@@ -272,7 +272,8 @@ pub(crate) fn ports(nodes: &[Node], reach: Reach) -> Vec<PortConfig> {
     all.into_values().collect()
 }
 
-/// The item in a mode that the service's networks allow; `None` if there is none.
+/// Converts the port to a publish mode that the service's networks allow. Returns `None` if no mode
+/// is allowed.
 fn within_reach(node: &Node, mut port: Written, reach: Reach) -> Result<Option<Written>> {
     let is_local = port.settings.publish_mode == PublishMode::Host;
     let has_address = port.address.is_some();

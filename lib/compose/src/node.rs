@@ -1,4 +1,4 @@
-//! A value of a Compose file that knows where it was written, and the bounds on all of them
+//! A Compose file value that records its source location, and the size limits on all values
 //! together.
 
 use crate::error::{Error, Result};
@@ -48,9 +48,9 @@ pub(crate) struct Node {
     pub(crate) body: Body,
     /// Whether the file gives it an anchor, so that it may be used elsewhere.
     pub(crate) is_anchored: bool,
-    /// For a path, where it began as the user wrote it.
+    /// For a path, what it was relative to as the user wrote it.
     pub(crate) path_start: PathStart,
-    /// The text with variables from which the value was made.
+    /// The interpolated text that the value came from, with its variables.
     pub(crate) filled: Option<Rc<Filled>>,
 }
 
@@ -70,7 +70,7 @@ pub(crate) enum Tag {
     Override,
 }
 
-/// Scalars stay text until their key says what they are, so `1.10` and `0440` lose nothing.
+/// Scalars stay text until their key determines their type, so `1.10` and `0440` are not altered.
 #[derive(Debug, Clone)]
 pub(crate) enum Body {
     Null,
@@ -79,12 +79,12 @@ pub(crate) enum Body {
     Text(String),
     List(Vec<Node>),
     Map(Entries),
-    /// A value whose mistake is in the report.
+    /// An invalid value, whose error is already in the report.
     Wrong,
 }
 
 impl Node {
-    /// The place of a whole file.
+    /// Returns the root node for a whole file.
     pub(crate) fn top(source: SourceFile) -> Self {
         let source = source.into();
         Self {
@@ -122,7 +122,7 @@ impl Node {
         Self { filled: Some(Rc::new(filled)), ..node }
     }
 
-    /// The data of a secret or config, if variables have given it.
+    /// Returns the data of a secret or config, if it came from variables.
     pub(crate) fn secret_text(&self) -> Option<&Filled> {
         match self.text_at("environment") {
             Some(name) => self.source.variables.get(name),
@@ -173,8 +173,8 @@ impl Node {
         self.reported::<()>(Err(self.error(problem)));
     }
 
-    /// Changes the node. If that fails, the error is reported, and later readers of the node say
-    /// nothing more.
+    /// Changes the node. If that fails, the error is reported, and later readers of the node report
+    /// no further errors.
     pub(crate) fn change(&mut self, change: impl FnOnce(&mut Self) -> Result<()>) {
         let result = change(self);
         if self.reported(result).is_none() {
@@ -206,7 +206,7 @@ impl Node {
         self.as_text().ok_or_else(|| self.error("expected a single value"))
     }
 
-    /// Text that is repeated wherever its object is used.
+    /// Reads a name. Its length is limited, because a name is repeated wherever its object is used.
     pub(crate) fn name(&self) -> Result<&str> {
         let name = Some(self.text()?).filter(|name| name.len() <= NAME_BYTES_MAX);
         name.ok_or_else(|| self.error("the name is too long"))
@@ -341,7 +341,7 @@ impl Node {
     }
 }
 
-/// Joins without looking at the disk, as Docker does: the path may be one of another machine.
+/// Joins paths lexically, as Docker does, because the path may be on another machine.
 pub(crate) fn joined(dir: &Path, path: &Path) -> PathBuf {
     let mut out = PathBuf::new();
     for part in dir.join(path).components() {
@@ -354,7 +354,7 @@ pub(crate) fn joined(dir: &Path, path: &Path) -> PathBuf {
     out
 }
 
-/// Reads files, and counts what they grow to.
+/// Reads files, and tracks their total size after expansion.
 pub(crate) struct Files<'a> {
     read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
     spent: Cell<usize>,
@@ -376,8 +376,8 @@ impl<'a> Files<'a> {
         Ok(())
     }
 
-    /// Counts a spec that was made for `node`, since every service can repeat what the files have
-    /// only once.
+    /// Charges a spec that was built for `node` to the size budget, because every service can
+    /// duplicate content that appears only once in the files.
     pub(crate) fn spend_on(&self, spec: &impl serde::Serialize, node: &Node) -> Result<()> {
         let bytes = serde_json::to_vec(spec).map_or(0, |json| json.len());
         self.spend(bytes).map_err(|err| node.error(err))

@@ -1,7 +1,7 @@
 //! Splits the text of a mapping or a list into its entries, by indentation alone.
 //!
-//! The YAML parser drops comments, so `layout` finds them here. An outline is only a guess at the
-//! structure, and `stored` checks whatever is made from it.
+//! The YAML parser drops comments, so `layout` finds them with this module. An outline is only a
+//! guess at the structure, so `stored` verifies any output that is based on it.
 
 /// Lines of a file, each with its line break.
 #[derive(Clone, Copy)]
@@ -18,7 +18,7 @@ pub(crate) struct Entry<'a> {
     pub(crate) lines: Lines<'a>,
 }
 
-/// A mapping or a list that is written with one entry below the other.
+/// A mapping or a list in block style, with one entry below the other.
 pub(crate) struct Outline<'a> {
     pub(crate) column: usize,
     pub(crate) is_list: bool,
@@ -43,8 +43,8 @@ impl<'a> Entry<'a> {
         self.head().trim_start().starts_with("<<")
     }
 
-    /// The names that follow `sign`: `&` finds anchors, and `*` aliases. A word of a quoted text
-    /// may be among them.
+    /// Returns the names that follow `sign`: `&` finds anchors, and `*` finds aliases. The result
+    /// may also include words from quoted strings.
     pub(crate) fn names_after(&self, sign: char) -> Vec<&'a str> {
         let ends_word = |letter: char| letter.is_whitespace() || "[]{},".contains(letter);
         let words = self.lines.all.iter().copied().flat_map(|line| line.split(ends_word));

@@ -1,5 +1,5 @@
-//! The names of the paths that a project binds, which are the same in every checkout: `.`, `./a/b`,
-//! `../a` or `~/a`.
+//! Portable names for a project's bind mount paths, which are the same in every checkout: `.`,
+//! `./a/b`, `../a` or `~/a`.
 
 use crate::error::Result;
 use crate::node::{Body, Node, PathStart};
@@ -15,12 +15,12 @@ pub enum PathSource {
 }
 
 /// Makes a path absolute, and records its base. In a text without a project directory, a relative
-/// path becomes its name.
+/// path is replaced by its portable name instead.
 pub(crate) fn resolve(source: &mut Node) -> Result<()> {
     let Some(text) = source.as_text() else { return Ok(()) };
     let start = match text.split('/').next() {
-        // An absolute path keeps the start that was noted for it, because it may have begun with
-        // `$PWD` before interpolation.
+        // An absolute path keeps the base that was already recorded for it, because it may have
+        // begun with `$PWD` before interpolation.
         Some("") | None => source.path_start,
         Some("~") => PathStart::Home,
         Some(_) => PathStart::Directory,

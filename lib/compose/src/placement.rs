@@ -9,8 +9,8 @@ use shoal_wire::docker::affinity::{AFFINITY, Affinity};
 use shoal_wire::docker::labels::{Form, MILLISECONDS};
 use shoal_wire::docker::settings::{Rebalance, ServiceSettings, Together};
 
-/// Adds the keys to what the labels have set. A service of the stack is named by its key, for which
-/// `is_own` is true.
+/// Adds the placement keys to the settings from labels. A service in the same stack is referred to
+/// by its Compose key, for which `is_own` returns true.
 pub(crate) fn add(
     to: &mut ServiceSettings,
     service: &mut Fields<'_>,

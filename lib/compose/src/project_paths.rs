@@ -1,7 +1,8 @@
 //! Binds with a relative source. See docs/reference/bind-mounts.md.
 //!
-//! [`Project::bound_paths`] lists them. The caller looks at its disk, and says with
-//! [`Project::settle`] what each becomes. The conversion then replaces the binds of those paths.
+//! [`Project::bound_paths`] lists these paths. The caller inspects its disk, and calls
+//! [`Project::settle`] to say how each path is handled. The conversion then replaces the bind
+//! mounts of those paths.
 
 use crate::extensions::{DIALECT, PATHS};
 use crate::fields::word;
@@ -19,15 +20,15 @@ use shoal_wire::v1::stack::{Dialect, StackBasis};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Paths are compared with each other, so their number has a bound.
+/// Maximum number of paths. The limit is needed because each path is compared with every other.
 const PATHS_MAX: usize = 500;
 
-/// What `x-paths` can say that a path is.
+/// The kinds that `x-paths` can declare for a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PathKind {
     Files,
     Data,
-    /// The nodes have it, at the same absolute path as this machine.
+    /// The path exists on the nodes, at the same absolute path as on this machine.
     Host,
 }
 
@@ -42,7 +43,7 @@ pub struct BoundPath {
     pub place: String,
     /// Whether any mount of this path is writable.
     pub is_writable: bool,
-    /// The paths in it that no container sees, because other mounts lie on them.
+    /// The subpaths that no container sees, because other mounts cover them.
     pub covered: BTreeSet<PathBuf>,
 }
 
@@ -54,7 +55,8 @@ impl Project<'_> {
         named.unwrap_or(basis.dialect) == Dialect::Compose
     }
 
-    /// The relative paths that the enabled services bind, each before those that it lies in.
+    /// Returns the relative paths that the enabled services bind, with inner paths before the paths
+    /// that contain them.
     pub fn bound_paths(&self) -> Vec<BoundPath> {
         let mut all = BTreeMap::<String, BoundPath>::new();
         for service in self.root.get("services").map(Node::children).unwrap_or_default() {
@@ -83,7 +85,8 @@ impl Project<'_> {
         all
     }
 
-    /// What the files say of paths, by their names. Mistakes wait for the conversion's report.
+    /// Returns the kinds that the files declare for paths, keyed by path name. Errors are reported
+    /// later, by the conversion.
     pub fn stated_kinds(&self) -> BTreeMap<String, PathKind> {
         let entries = self.root.get(PATHS).and_then(|all| all.reported(all.entries()));
         let kinds = entries.unwrap_or_default().into_iter().filter_map(|(path, node)| {
@@ -102,7 +105,8 @@ impl Project<'_> {
         kinds.collect()
     }
 
-    /// What the path is in `stack` so far. It is a data directory if the files declare its volume.
+    /// Returns how the path is currently handled in `stack`. It also counts as a data directory if
+    /// the files declare its volume.
     pub fn remembered(&self, stack: &str, basis: &StackBasis, path: &str) -> Option<PathSource> {
         let key = volume_key(path);
         let volume = Namespace(stack).scoped(&key);
@@ -117,12 +121,14 @@ impl Project<'_> {
         known.or(declared.map(|_| PathSource::Data))
     }
 
-    /// Says what paths become, by their names. The others stay binds.
+    /// Sets how each path is handled, keyed by path name. Paths that are not listed stay bind
+    /// mounts.
     pub fn settle(&mut self, paths: BTreeMap<String, PathSource>) {
         self.settled = paths;
     }
 
-    /// Settles the paths without a disk: each stays what it is, and a new one can only be data.
+    /// Decides the paths without reading the disk: each known path keeps its current kind, and a
+    /// new path can only become a data directory.
     pub(crate) fn settle_as_before(&mut self, stack: &str, basis: &StackBasis) {
         let stated = self.stated_kinds();
         let paths = self.bound_paths().into_iter().filter_map(|BoundPath { name, .. }| {
@@ -214,8 +220,9 @@ pub(crate) fn replace(
     mounts.extend(inner_volumes);
 }
 
-/// The data directories that a mount of `outer` also contains, with their locations. A mount of the
-/// whole project is meant for its code, and must not make its service a writer of every database.
+/// Returns the data directories that a mount of `outer` also contains, with their locations. A
+/// mount of the whole project gets none: it is meant for the code, and must not make its service a
+/// writer of every database.
 fn data_inside<'a>(project: &'a Project<'_>, outer: &str) -> Vec<(&'a str, &'a str)> {
     if Path::new(outer).file_name().is_none() {
         return Vec::new();

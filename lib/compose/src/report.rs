@@ -13,8 +13,8 @@ const LIKENESS_MIN: f64 = 0.65;
 /// proportion to the lengths of both words.
 const COMPARED_BYTES_MAX: usize = 64;
 
-/// The file, the line and the whole text. They sort in the order of the files, and an anchor's
-/// mistake is named once.
+/// A message's file, line and full text. Messages sort in file order, and an error in an anchor is
+/// reported only once.
 type Message = (String, usize, String);
 
 #[derive(Debug, Default)]
@@ -46,8 +46,8 @@ impl Report {
         self.warnings.borrow().iter().map(|(.., text)| text.clone()).collect()
     }
 
-    /// `result`, unless there are errors: then all of them, each on its line, and that of `result`
-    /// last.
+    /// Returns `result` if there are no errors. Otherwise returns all errors, one per line, with
+    /// the error of `result` last.
     pub(crate) fn outcome<T>(&self, result: Result<T>) -> Result<T> {
         let mut lines: Vec<_> = self.errors.take().into_iter().map(|(.., text)| text).collect();
         if lines.is_empty() {
@@ -59,7 +59,8 @@ impl Report {
     }
 }
 
-/// The end of a message that names the known word closest to `given`; empty if none is close.
+/// Returns a message suffix that suggests the known word closest to `given`; empty if none is
+/// close.
 pub(crate) fn suggestion<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     if given.len() > COMPARED_BYTES_MAX {
         return String::new();

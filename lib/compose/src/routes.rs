@@ -17,8 +17,8 @@ pub(crate) fn routes(items: &[Node]) -> Vec<Route> {
 
 fn long(node: &Node) -> Result<Route> {
     let mut route = Route::default();
-    // Unlike elsewhere, a null is an error and so is a key that begins with `x-`: neither may drop
-    // a protection.
+    // Unlike elsewhere, a null value or a key that begins with `x-` is an error here, because
+    // ignoring either could silently drop a protection.
     for (key, value) in node.entries()? {
         match (key, &value.body) {
             ("host", _) => route.host = read::text(value)?,

@@ -5,9 +5,10 @@ use crate::node::{Files, Node};
 
 /// How many lines of each secret are looked for.
 const LINES_MAX: usize = 4;
-/// A search for more lines than this would take too long, so every text then counts as secret.
+/// Searching for more lines than this would take too long. Above this limit, every text is treated
+/// as secret.
 const ALL_LINES_MAX: usize = 256;
-/// A shorter line is part of almost any text, so it only counts as a whole text.
+/// A shorter line would occur in almost any text, so it matches only a text that equals it.
 const PART_BYTES_MIN: usize = 4;
 
 /// The longest lines of each secret.

@@ -1,6 +1,6 @@
 //! Expands the short syntax of a file, and makes its paths absolute, so that files can be merged.
 //!
-//! A value of the wrong shape is left as it is: the conversion names it.
+//! A value of the wrong shape is left unchanged, and the conversion reports it.
 
 use crate::error::Result;
 use crate::fields::each;
@@ -60,8 +60,8 @@ pub(crate) fn expand(document: &mut Node) {
     REWRITES.iter().for_each(|(path, rewrite)| visit(document, path, rewrite));
 }
 
-/// Writes the paths of builds, secrets and configs as they are called in every checkout of the
-/// project at `dir`.
+/// Rewrites the paths of builds, secrets and configs to portable names, which are the same in every
+/// checkout of the project at `dir`.
 pub(crate) fn make_portable(root: &mut Node, dir: &Path) {
     let rename = |node: &mut Node| -> Result<()> {
         if let Some(name) = path_names::of_source(node, dir) {
@@ -134,8 +134,7 @@ fn under(node: &mut Node, key: &str) -> Result<()> {
     Ok(())
 }
 
-/// Whether the node's text may have a variable that was not interpolated, and so may stand for
-/// anything.
+/// Whether the node's text may contain an uninterpolated variable, and so could have any value.
 fn is_open(node: &Node) -> bool {
     !node.source.interpolated && node.as_text().is_some_and(|text| text.contains('$'))
 }

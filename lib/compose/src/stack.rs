@@ -12,7 +12,7 @@ pub const LABEL_STACK: &str = shoal_model::messages::netstate::STACK_LABEL;
 /// The label of a service with its image as the file has it.
 pub const LABEL_IMAGE: &str = "com.docker.stack.image";
 
-/// What the files of a stack declare. A volume is no object of its own: its options are in each
+/// What a stack's files declare. Volumes are not separate objects: their options are part of each
 /// mount.
 #[derive(Debug, Clone, Default)]
 pub struct Stack {
@@ -77,7 +77,8 @@ pub struct Service {
     pub spec: ServiceSpec,
     pub dependencies: Vec<Dependency>,
     pub build: Option<Build>,
-    /// The file has a `build` for it, even if the deployment needs none and has taken it away.
+    /// Whether the file has a `build` for the service. Stays true even if the deployment skips that
+    /// build and has removed it.
     pub is_built: bool,
     pub pull: Option<Pull>,
 }
@@ -127,7 +128,7 @@ pub struct Build {
     pub file: Option<String>,
     /// The text of the Dockerfile, in place of a file.
     pub dockerfile: Option<String>,
-    /// The first is the service's image.
+    /// The image's tags. The first one is the service's image.
     pub tags: Vec<String>,
     pub target: Option<String>,
     pub args: Labels,
@@ -170,8 +171,8 @@ impl Namespace<'_> {
         format!("{}_{key}", self.0)
     }
 
-    /// The name in the cluster of the service with this key. It must be one DNS label, which a
-    /// Compose key need not be, so dots become `-`, and trailing `-` and `_` are dropped.
+    /// Returns the cluster name of the service with this key. The name must be a single DNS label,
+    /// which a Compose key need not be. So dots become `-`, and trailing `-` and `_` are dropped.
     pub(crate) fn service(self, key: &str) -> String {
         self.scoped(key.replace('.', "-").trim_end_matches(['-', '_']))
     }

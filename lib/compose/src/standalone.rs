@@ -13,14 +13,14 @@ use std::path::{Path, PathBuf};
 
 const FILE_NAME: &str = "compose.yaml";
 
-/// The stack `name`, and its resolved file without the data of secrets. No other file and no
-/// variable is known.
+/// Returns the stack `name`, and its resolved file without secret data. No other files and no
+/// variables are available.
 ///
 /// A secret or config without `content` has no data in its spec.
 ///
 /// # Errors
-/// As [`convert`]. A relative path that is new to the stack is one, and so is any other file that
-/// the result would depend on.
+/// As [`convert`]. A relative path that is new to the stack is also an error, as is any other file
+/// that the result would depend on.
 pub fn standalone(text: &str, name: &str, basis: &StackBasis) -> Result<(Stack, String)> {
     edited(text, name, basis, &StackVariables::default()).map(|(stack, file, _)| (stack, file))
 }
@@ -29,7 +29,7 @@ pub fn standalone(text: &str, name: &str, basis: &StackBasis) -> Result<(Stack, 
 /// current version's template.
 ///
 /// # Errors
-/// As [`standalone`], and if a variable has lost its value.
+/// As [`standalone`]. Also fails if a variable no longer has a value.
 pub fn edited(
     text: &str,
     name: &str,

@@ -1,9 +1,9 @@
 //! The file that is kept with each version of a stack: the resolved project, which looks like the
 //! user's first file and lacks the data of secrets.
 //!
-//! The data is removed from the tree. `layout` then writes that tree with the user's lines, and its
-//! result is used only if it reads as the same tree again. So a mistake in the layout loses
-//! comments, and never changes a value.
+//! The secret data is removed from the tree. `layout` then writes that tree using the user's lines,
+//! and its result is used only if it parses back to the same tree. So a bug in the layout can lose
+//! comments, but never changes a value.
 
 use crate::error::Result;
 use crate::extensions::{DIALECT, PATHS, is_users_own};
@@ -44,7 +44,8 @@ impl Project<'_> {
         self.written(&resolved, &secrets)
     }
 
-    /// The tree of that file, and the data that it must not have.
+    /// Returns the resolved tree for the stored file, and the secret data that the file must not
+    /// contain.
     pub(crate) fn resolved(&self) -> (Node, SecretData) {
         let secrets = SecretData::of(&self.root, &self.files);
         let mut resolved = self.root.clone();
@@ -88,8 +89,8 @@ impl Project<'_> {
     }
 }
 
-/// What a text of one document means on its own. Variables stay as they are, and a relative path
-/// becomes its name.
+/// Parses a single-document text on its own. Variables are not interpolated, and a relative path is
+/// replaced by its portable name.
 fn read(text: &str, name: &str) -> Option<Node> {
     let source = SourceFile {
         name: name.to_owned(),
@@ -116,7 +117,7 @@ fn unescape(node: &mut Node) {
 }
 
 /// Removes the top-level keys that begin with `x-`, except `x-dialect` and `x-paths`. The user's
-/// own only hold anchors, whose values the tree has wherever they are used.
+/// own keys only define anchors, whose values are already expanded wherever they are used.
 fn drop_own_keys(root: &mut Node) {
     if let Body::Map(top) = &mut root.body {
         top.retain(|key, _| key == DIALECT || key == PATHS || !key.starts_with("x-"));

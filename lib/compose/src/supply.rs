@@ -9,28 +9,28 @@ use std::rc::Rc;
 
 /// The env file that Compose reads unless another is named.
 pub(crate) const USUAL_ENV_FILE: &str = ".env";
-/// Where a text names files of this computer. `*` is every item or value.
+/// The keys at which a Compose file names local files. `*` matches every item or value.
 const LOCAL_PATHS: &str = "include services.*.env_file services.*.label_file services.*.extends \
     services.*.security_opt services.*.build secrets.*.file configs.*.file";
-/// Where a text names a variable of this computer.
+/// The keys at which a Compose file names a local environment variable.
 const LOCAL_NAMES: &str = "secrets.*.environment configs.*.environment";
 /// The keys that are gone once the files are merged.
 const STRUCTURE: &str =
     "include services.*.env_file services.*.label_file services.*.extends services.*.profiles";
 
-/// What the cluster has for a stack, and how that meets the files of this computer.
+/// The variables that the cluster stores for a stack, and how they are combined with local files.
 #[derive(Clone, Copy)]
 pub struct Supply<'a> {
     pub stored: &'a StackVariables,
     /// The stack's name, which the files get as `COMPOSE_PROJECT_NAME` unless the environment has
     /// that variable.
     pub stack: Option<&'a str>,
-    /// Whether what is stored wins against a local file that differs.
+    /// Whether a stored value takes precedence over a local file that differs.
     pub prefers_stored: bool,
     /// Whether the `.env` of the working directory counts too, as it does if the user has named no
     /// Compose file.
     pub reads_working_env: bool,
-    /// Whether the commit has the file as it is now.
+    /// Returns whether the file is committed with its current content.
     pub is_in_git: &'a dyn Fn(&Path) -> bool,
     /// Called with the project's directory and a path. Returns whether the path contains only files
     /// that git tracks.
@@ -38,7 +38,8 @@ pub struct Supply<'a> {
 }
 
 impl<'a> Supply<'a> {
-    /// For a project that is in no repository, and whose own files win.
+    /// Creates a supply for a project that is in no repository, and whose local files take
+    /// precedence.
     pub fn of(stored: &'a StackVariables) -> Self {
         Self {
             stored,
@@ -51,7 +52,8 @@ impl<'a> Supply<'a> {
     }
 }
 
-/// What one loading of the files gets from a [`Supply`], and has to tell the cluster afterwards.
+/// The values that one load of the files gets from a [`Supply`], and what must be reported to the
+/// cluster afterwards.
 #[derive(Default)]
 pub(crate) struct VariableSources<'a> {
     pub(crate) supply: Option<Supply<'a>>,
@@ -62,17 +64,18 @@ pub(crate) struct VariableSources<'a> {
     pub(crate) deployed: BTreeMap<&'a VariableKey, &'a TextPiece>,
     /// The directory of the first Compose file.
     pub(crate) dir: PathBuf,
-    /// The files that have filled in `${NAME}`, as messages show them.
+    /// The files that supplied values for `${NAME}`, as messages show them.
     pub(crate) variable_files: Vec<String>,
     /// The env files of services that git does not have.
     pub(crate) local_files: BTreeSet<String>,
     /// The stored variables that their env file lacks on this computer.
     pub(crate) lacking: BTreeSet<VariableKey>,
-    /// The variables that have chosen files or profiles.
+    /// The variables that were used to select files or profiles.
     pub(crate) structural: Vec<Rc<Variable>>,
     /// A target's file has taken the place of `.env` in a service.
     pub(crate) has_replaced_env: bool,
-    /// The variables that such a service has had from `.env`, and now lacks.
+    /// The variables that a service previously got from `.env`, and lacks because a target's file
+    /// has replaced `.env`.
     pub(crate) lost: BTreeSet<String>,
     /// The stack has its name from a file that git does not have.
     pub(crate) has_local_name: bool,
@@ -100,7 +103,8 @@ impl<'a> VariableSources<'a> {
         self.supply.is_some_and(|supply| supply.stored.files.iter().any(|file| file == name))
     }
 
-    /// Gives a target's `file` to the binds, secrets and configs that name the project's `.env`.
+    /// Redirects the bind mounts, secrets and configs that refer to the project's `.env` to the
+    /// target's `file`.
     pub(crate) fn redirect_env(&self, root: &mut Node, file: &Path) {
         let usual = self.dir.join(USUAL_ENV_FILE);
         visit(root, "secrets.*.file configs.*.file services.*.volumes.*.source", &mut |node| {
@@ -116,8 +120,8 @@ impl<'a> VariableSources<'a> {
         });
     }
 
-    /// Notes that a service gets a target's file in place of `.env`. `has` tells which variables it
-    /// gets.
+    /// Records that a service gets a target's file instead of `.env`. `has` returns whether the
+    /// service gets a given variable.
     pub(crate) fn note_replaced_env(&mut self, has: impl Fn(&str) -> bool) {
         self.has_replaced_env = true;
         let earlier = self.deployed.keys().filter(|key| key.file == USUAL_ENV_FILE);
@@ -129,7 +133,8 @@ impl<'a> VariableSources<'a> {
         if is_in_git { Origin::Git } else { Origin::Local }
     }
 
-    /// What a file is called in every checkout of the project. `written` is its path in the file.
+    /// Returns a file's portable name, which is the same in every checkout of the project.
+    /// `written` is its path as the Compose file gives it.
     pub(crate) fn name_of(&self, path: &Path, written: &str) -> String {
         path.strip_prefix(&self.dir)
             .map_or_else(|_| written.to_owned(), |it| it.display().to_string())
@@ -149,7 +154,8 @@ impl<'a> VariableSources<'a> {
         own.filter_map(|key| Some((key.name.clone(), self.stored_value(key)?))).collect()
     }
 
-    /// The value that counts for a line of a file with this origin.
+    /// Chooses between the value in an env file's `line`, which has this `origin`, and the
+    /// cluster's value.
     pub(crate) fn choose(&self, key: VariableKey, line: Filled, origin: Origin) -> Filled {
         if line.has(Origin::Environment) || line.has(Origin::Hidden) {
             let origin = if origin == Origin::Git { origin } else { Origin::Environment };
@@ -176,8 +182,9 @@ impl<'a> VariableSources<'a> {
         values.collect()
     }
 
-    /// Continues [`Self::review`] once the short forms are expanded. The project's directory also
-    /// has private files, such as those of another target, and may have symlinks.
+    /// Continues [`Self::review`] once the short forms are expanded. Paths inside the project need
+    /// checking too, because its directory contains private files, such as those of another target,
+    /// and may contain symlinks.
     pub(crate) fn review_paths(&self, document: &mut Node) {
         let Some(supply) = self.supply else { return };
         let check = |node: &mut Node| {
@@ -194,8 +201,9 @@ impl<'a> VariableSources<'a> {
         });
     }
 
-    /// Looks at a document whose variables were just filled in. Any deployer of the stack can set a
-    /// stored variable, so none may lead to the files or the variables of whoever deploys next.
+    /// Checks a document that was just interpolated. Any deployer of the stack can set a stored
+    /// variable, so a stored value must not select the local files or variables of the next user
+    /// who deploys.
     pub(crate) fn review(&mut self, document: &mut Node) {
         visit(document, STRUCTURE, &mut |node| {
             self.structural.extend(node.filled.iter().flat_map(|filled| filled.shown.clone()));
@@ -234,7 +242,8 @@ pub(crate) fn refuse_stored(node: &mut Node, is_unsafe: fn(&str, &str) -> bool) 
     }
 }
 
-/// Calls `work` for all that is at or below the paths, apart from the plain values of a build.
+/// Calls `work` for every node at or below `paths`, except the plain values of a build (`args`,
+/// `labels` and `dockerfile_inline`).
 fn visit(node: &mut Node, paths: &str, work: &mut dyn FnMut(&mut Node)) {
     for path in paths.split(' ') {
         let (key, rest) = path.split_once('.').unwrap_or((path, ""));

@@ -1,7 +1,7 @@
 //! Determines which values of a project come from variables and from files that git does not track.
 //!
-//! A value is stored for others to read only if the stored file shows it anyway. So this looks at
-//! the tree of that file, in which nothing is left of overridden keys, other profiles and secrets.
+//! A value is stored in readable form only if the stored file shows it anyway. So this module works
+//! on that file's tree, from which overridden keys, other profiles and secrets have been removed.
 
 use crate::error::Result;
 use crate::filled::{Filled, OF_COMMAND, Origin, Variable};
@@ -15,15 +15,16 @@ use shoal_wire::v1::variables::{Filling, TakenVariable, TakenVariables, TextPiec
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Stands for the `${` of a placeholder while the template is written, which doubles each `$`.
+/// A temporary marker for a placeholder's `${`. It is needed because writing the template doubles
+/// every `$`.
 const PLACEHOLDER_START: &str = "\u{e000}{";
 /// The variables that choose what the project consists of.
 const SETTINGS: [&str; 2] = ["COMPOSE_FILE", "COMPOSE_PROFILES"];
 
-/// What a deployment has taken.
+/// The variables that a deployment has used, and where they came from.
 #[derive(Debug, Clone, Default)]
 pub struct Taken {
-    /// What the cluster is told.
+    /// The data that is sent to the cluster.
     pub request: TakenVariables,
     /// The names of the variables that differ from the cluster's, by their local files.
     pub differences: BTreeMap<String, BTreeSet<String>>,
@@ -35,9 +36,10 @@ pub struct Taken {
     pub has_local_file: bool,
     /// The values that went into secrets, by their names. A task may print one.
     pub in_secrets: BTreeMap<String, String>,
-    /// The variables that services have had from `.env`, and that the target's file lacks.
+    /// The variables that services previously got from `.env`, and that the target's file lacks.
     pub lost: BTreeSet<String>,
-    /// Only a file that git does not have names the stack, so a fresh clone would deploy another.
+    /// Whether the stack's name comes only from an untracked file, so that a fresh clone would
+    /// deploy a different stack.
     pub has_local_name: bool,
     pub blanks: Vec<Blank>,
 }
@@ -66,7 +68,7 @@ pub struct LocalSecret {
     pub fingerprint: String,
 }
 
-/// How a variable is used. A later variant outweighs an earlier one.
+/// How a variable is used. A later variant takes precedence over an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Usage {
     Tested,
@@ -75,10 +77,11 @@ enum Usage {
 }
 
 impl Project<'_> {
-    /// What `stack`, the conversion of this project, has taken.
+    /// Returns the variables that `stack`, the conversion of this project, has used.
     ///
     /// # Errors
-    /// A variable has lost its value, or one that only secrets use is wanted elsewhere.
+    /// Fails if a variable no longer has a value, or if a variable that only secrets use is needed
+    /// elsewhere.
     pub fn taken(&self, stack: &Stack) -> Result<Taken> {
         let mut scan = self.scan(&stack.name);
         for secret in stack.secrets.iter().filter(|secret| secret.kind == SecretKind::Secret) {
@@ -90,8 +93,8 @@ impl Project<'_> {
         self.report.outcome(Ok(scan.finish()))
     }
 
-    /// The texts into which variables were filled, also if the files have errors. The errors of
-    /// [`Self::taken`] join those that the conversion reports.
+    /// Returns the interpolated texts, even if the files have errors. The errors of [`Self::taken`]
+    /// are added to those that the conversion reports.
     pub fn fillings(&self, stack: &str) -> Vec<Filling> {
         self.scan(stack).taken.request.fillings
     }
@@ -124,7 +127,8 @@ struct Scan<'a> {
     stack: &'a str,
     taken: Taken,
     uses: BTreeMap<VariableKey, (Rc<Variable>, Usage)>,
-    /// The values from the cluster, also those on which a local line of the same name builds.
+    /// The values used from the cluster, including those that a local line of the same name refers
+    /// to.
     used: BTreeMap<VariableKey, Option<String>>,
     /// The variables that the stored file would show if they had a value.
     shared: BTreeSet<VariableKey>,
@@ -149,7 +153,7 @@ impl Scan<'_> {
 
     fn leaf(&mut self, node: &mut Node, path: &[String]) {
         let Some(filled) = node.filled.clone() else { return };
-        // Of the short forms that were taken apart, only `NAME=VALUE` can be put together again.
+        // Of the expanded short forms, only `NAME=VALUE` can be reassembled.
         let name = node.as_text().and_then(|text| filled.text.strip_suffix(text));
         let start = name.filter(|name| name.is_empty() || name.ends_with('=')).map(str::len);
         let start =
@@ -175,7 +179,7 @@ impl Scan<'_> {
         start: usize,
     ) -> Vec<TextPiece> {
         filled.shown.iter().for_each(|variable| self.check(node, variable));
-        // An empty variable of the environment must not put a default in place of a stored value.
+        // An empty environment variable must not cause a default to replace a stored value.
         let defaulted: BTreeSet<_> = filled.defaults.iter().map(|(_, key)| key).collect();
         for variable in &filled.tested {
             if defaulted.contains(&variable.key) && self.sources.stored.contains_key(&variable.key)
@@ -314,7 +318,8 @@ impl Scan<'_> {
                         || self.uses.get(key).is_some_and(|it| it.1 == Usage::Shown)
                 });
             }
-            // A new value replaces all of this data, so the cluster needs no second copy of it.
+            // If the data is a single piece, a new value replaces all of it, so the cluster needs
+            // no second copy.
             if let [whole] = pieces.as_mut_slice() {
                 whole.text.clear();
             }
@@ -354,7 +359,8 @@ impl Scan<'_> {
             self.differs(key);
             self.taken.request.removed.push(key.clone());
         }
-        // What was stored from `.env` has the values of another target.
+        // Remove the variables that were stored from `.env`, because their values belong to another
+        // target.
         let replaced = sources.stored.keys().filter(|key| key.file == USUAL_ENV_FILE);
         let replaced = replaced.filter(|_| sources.has_replaced_env).map(|key| (*key).clone());
         self.taken.request.removed.extend(replaced);
@@ -378,7 +384,7 @@ impl Scan<'_> {
             // secrets is compared instead. Here only an empty value counts as different.
             (Origin::Local, Some(None)) => value.is_empty(),
             (Origin::Git, Some(None)) => true,
-            // A line that was only added replaces nobody's value.
+            // A newly added line is not a difference, because it replaces no existing value.
             (Origin::Local, None) => deployed.is_some_and(|it| it.text != *value),
             _ => false,
         };
@@ -396,14 +402,16 @@ impl Scan<'_> {
         let request = &mut self.taken.request;
         let wanted = match origin {
             Origin::Local | Origin::Cluster => is_readable.then(|| value.clone()),
-            // Only the name is stored, so that no default takes its place in the secret.
+            // Store only the variable's name, so that a default does not later replace its value in
+            // the secret.
             Origin::Environment if usage == Usage::InSecret && !is_readable => None,
             Origin::Git => return request.removed.extend(stored.map(|_| key.clone())),
             Origin::Unset => return request.blank.push(key.name.clone()),
             Origin::Environment | Origin::Hidden => return,
         };
         if stored != Some(wanted.as_deref()) {
-            // What is made of a deployer's value must not be stored as an admin's.
+            // A value that is derived from a deployer's value must not be stored as set by an
+            // admin.
             if inputs.iter().any(|input| self.sources.by_deployers.contains(&input.key)) {
                 self.used.entry(key.clone()).or_insert_with(|| wanted.clone());
             }

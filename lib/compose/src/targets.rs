@@ -21,19 +21,21 @@ pub struct Target {
     pub stack: Option<String>,
     /// Takes the place of `.env`.
     pub env_file: Option<PathBuf>,
-    /// Whether it is meant when the user names none. An only target is, unless it says otherwise.
+    /// Whether this target is used when the user names none. A sole target is the default, unless
+    /// it says otherwise.
     pub is_default: bool,
 }
 
 impl Target {
-    /// Whether both may be one stack. A target without a cluster may be on any.
+    /// Whether the two targets may refer to the same stack. A target without a cluster may be on
+    /// any cluster.
     fn overlaps(&self, other: &Self, project: &str) -> bool {
         self.stack.as_deref().unwrap_or(project) == other.stack.as_deref().unwrap_or(project)
             && self.cluster.as_ref().zip(other.cluster.as_ref()).is_none_or(|(own, its)| own == its)
     }
 }
 
-/// The targets that are right. The others are reported. `project` is the name of the project.
+/// Returns the valid targets, and reports the invalid ones. `project` is the name of the project.
 pub(crate) fn read(section: Option<&Node>, project: &str) -> Vec<Target> {
     let entries = section.and_then(|node| node.reported(node.entries())).unwrap_or_default();
     let mut all = Vec::<Target>::new();

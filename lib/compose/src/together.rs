@@ -60,8 +60,9 @@ pub(crate) fn warn_of_differences(services: &[(&Node, Service)]) {
 }
 
 impl Stack {
-    /// The volumes that several replicas would write, and of which the user has not said whether
-    /// that is safe. Each has the name of such a service. The leader refuses them.
+    /// Returns the volumes that several replicas would write, and that the user has not declared
+    /// safe or unsafe for that. Each maps to the name of one such service. The leader rejects these
+    /// volumes.
     pub fn unconfirmed_volumes(&self) -> BTreeMap<String, String> {
         let mut found = BTreeMap::new();
         for Service { name, spec, .. } in &self.services {
@@ -97,8 +98,8 @@ fn allow_writers(spec: &mut ServiceSpec, volume: &str) {
     }
 }
 
-/// A service that reaches the others through their host, by Docker's socket or the host's network.
-/// `None` also if the file was written for a cluster.
+/// Finds a service that reaches the others through their host, using Docker's socket or the host's
+/// network. Also returns `None` if the file was written for a cluster.
 fn host_user<'a>(services: &[(&'a Node, Service)]) -> Option<&'a Node> {
     if services.len() < 2
         || services.iter().any(|(node, service)| names_placement(node, &service.spec))
@@ -143,7 +144,8 @@ pub fn spreads_itself(spec: &ServiceSpec) -> bool {
         || spec.shoal.apart.iter().any(|rule| rule.service == spec.name)
 }
 
-/// Whether the service has one task, so that a limit per node or a preference spreads nothing.
+/// Whether the service has only one task, so that a per-node limit or a placement preference has no
+/// effect.
 fn has_idle_limit(spec: &ServiceSpec) -> bool {
     spec.mode.global.is_none()
         && spec.mode.global_job.is_none()

@@ -1,4 +1,4 @@
-//! Variables: `${NAME:-default}` and its relatives, and files of `NAME=VALUE` lines.
+//! Variable interpolation: `${NAME:-default}` and related forms, and files of `NAME=VALUE` lines.
 
 use crate::error::{Error, Result};
 use crate::filled::{Filled, Origin, Variables};
@@ -31,7 +31,7 @@ type Outcome = std::result::Result<Filled, Problem>;
 pub(crate) struct EnvFile<'a> {
     /// Its name in messages.
     pub(crate) name: &'a str,
-    /// The file in the keys of its variables.
+    /// The file name that is used in the keys of this file's variables.
     pub(crate) scope: &'a str,
     pub(crate) text: &'a str,
     pub(crate) origin: Origin,
@@ -230,7 +230,7 @@ fn name_of(text: &str) -> &str {
     if text.starts_with(|first: char| first.is_ascii_digit()) { "" } else { &text[..end] }
 }
 
-/// The position of the brace that closes one before `text`.
+/// Returns the position of the `}` that matches a `{` just before `text`.
 fn closing(text: &str) -> Option<usize> {
     let mut open = 1;
     text.bytes().position(|byte| {
@@ -239,8 +239,8 @@ fn closing(text: &str) -> Option<usize> {
     })
 }
 
-/// A value without its quotes and its comment, with each literal `$` doubled. In quotes it may go
-/// on in `more` lines.
+/// Returns a value without its quotes and its comment, with each literal `$` doubled. A quoted
+/// value may continue in the lines from `more`.
 fn unquoted<'a>(
     value: &'a str,
     more: &mut dyn Iterator<Item = &'a str>,

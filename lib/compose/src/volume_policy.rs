@@ -52,8 +52,8 @@ fn each_setting(
     if node.as_text().is_some() {
         return set(main, node);
     }
-    // Unlike elsewhere, a null is an error and so is a key that begins with `x-`: neither may drop
-    // a protection.
+    // Unlike elsewhere, a null value or a key that begins with `x-` is an error here, because
+    // ignoring either could silently drop a protection.
     for (key, value) in node.entries()? {
         value.reported(set(key, value));
     }

@@ -96,13 +96,14 @@ fn with_advice(error: &str) -> String {
     error.to_owned()
 }
 
-/// The text that the parser is given. It has the same lines and values.
+/// Returns the repaired text to pass to the parser. It has the same lines and values as the
+/// original.
 pub(crate) fn repaired(text: &str) -> Cow<'_, str> {
     let is_valid = Parser::new_from_str(text).all(|event| event.is_ok());
     if is_valid { text.into() } else { indented(text).into() }
 }
 
-/// The place of the next node. A value has the line of its key.
+/// Returns the source location for the next node. A value gets the line of its key.
 fn place(parent: Option<&Open>, top: &Node, line: usize) -> Node {
     let Some(Open { node, items, .. }) = parent else { return Node { line, ..top.clone() } };
     match (&node.body, items.last()) {
@@ -221,7 +222,7 @@ fn write_block(out: &mut String, node: &Node, indent: usize, style: Style) {
     }
 }
 
-/// Whether the text keeps its value when it is written below a `|`.
+/// Whether the text keeps its value when written as a `|` block scalar.
 fn fits_block(text: &str) -> bool {
     let is_printable = |letter: char| letter == '\n' || !letter.is_control();
     text.strip_suffix('\n').is_some_and(|lines| !lines.is_empty() && lines.trim() == lines)
@@ -240,7 +241,7 @@ fn one_line(node: &Node, escape: bool) -> Option<String> {
     }
 }
 
-/// Quotes what any reader of YAML could take for something else than it was.
+/// Quotes a scalar if any YAML parser could otherwise read it as a different value or type.
 pub(crate) fn quoted(text: &str, was_plain: bool) -> String {
     const WORDS: [&str; 9] = ["true", "false", "yes", "no", "on", "off", "y", "n", "null"];
     let is_word = text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '/')

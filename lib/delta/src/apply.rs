@@ -6,10 +6,10 @@ use crate::format::{
 };
 use std::io::{self, Read, Write};
 
-/// Why a delta gave no stream.
+/// Why applying a delta failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DeltaError {
-    /// The base is not the one that the sender knew, or it is damaged. A delta without a base will
+    /// The base is damaged, or is not the one that the sender used. A delta without a base will
     /// succeed.
     #[error("the delta does not match the cached data")]
     Stale,
@@ -17,7 +17,7 @@ pub enum DeltaError {
     Malformed,
     #[error("the delta expands to more than {0} bytes")]
     TooLarge(u64),
-    /// The delta broke off, or the output could not be written.
+    /// The delta was truncated, or the output could not be written.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -25,9 +25,9 @@ pub enum DeltaError {
 /// What [`apply`] has written.
 #[derive(Debug)]
 pub struct Applied {
-    /// The stream is this many bytes at the start of the output.
+    /// The length of the stream, which is at the start of the output.
     pub bytes: u64,
-    /// Whether the output can be the next [`Base`]. That of a stream of more than 2 GiB can't.
+    /// Whether the output can be the next [`Base`]. It can't if the stream is larger than 2 GiB.
     pub is_base: bool,
 }
 
@@ -82,14 +82,14 @@ struct Stream<'a> {
     output: &'a mut dyn Write,
     bytes: u64,
     bytes_max: u64,
-    /// Its chunks, as long as it is short enough for a base.
+    /// The stream's chunks, tracked only while the stream is short enough to be a base.
     chunks: Vec<Chunk>,
 }
 
 impl Stream<'_> {
     fn add(&mut self, chunk: &[u8], fingerprint: Fingerprint) -> Result<(), DeltaError> {
         let offset = self.bytes;
-        // Only the last chunk may be short. That bounds the list.
+        // Only the last chunk may be short, which limits the length of the chunk list.
         if self.chunks.last().is_some_and(|last| (last.length as usize) < CHUNK_BYTES_MIN) {
             return Err(DeltaError::Malformed);
         }

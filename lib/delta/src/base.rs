@@ -1,4 +1,4 @@
-//! The file of a stream that was received: its bytes, the fingerprint and the length of each chunk,
+//! The file format of a received stream: its bytes, the fingerprint and the length of each chunk,
 //! and the number of chunks.
 
 use crate::format::{
@@ -36,8 +36,8 @@ impl Base {
         Self { chunks: read_list(&file).unwrap_or_default(), file: Some(file) }
     }
 
-    /// What the sender needs to know. It has at most 8 MiB, and usually a thousandth of the
-    /// stream's bytes.
+    /// Returns the chunk fingerprints that the sender needs. They take at most 8 MiB, and usually a
+    /// thousandth of the stream's size.
     pub fn fingerprints(&self) -> Vec<u8> {
         self.chunks.iter().flat_map(|chunk| chunk.fingerprint).collect()
     }
@@ -52,7 +52,7 @@ impl Base {
     }
 }
 
-/// Writes what follows the bytes of the stream.
+/// Writes the chunk list that follows the stream's bytes.
 pub(crate) fn write_list(chunks: &[Chunk], output: &mut dyn Write) -> io::Result<()> {
     for chunk in chunks {
         output.write_all(&chunk.fingerprint)?;

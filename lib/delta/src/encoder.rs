@@ -8,8 +8,8 @@ use fastcdc::v2020::FastCDC;
 use std::collections::HashMap;
 use std::ops::Range;
 
-/// A longer row of known chunks is named in several steps, so that the receiver works while the
-/// sender reads.
+/// Maximum number of chunks in one copy step. A longer run is split, so that the receiver can work
+/// while the sender is still reading.
 const RUN_CHUNKS_MAX: usize = 256;
 
 /// Turns a stream into a delta, piece by piece.
@@ -19,7 +19,7 @@ pub struct Encoder {
     positions: HashMap<Fingerprint, u32>,
     /// The bytes of the stream that are in no chunk yet.
     uncut: Vec<u8>,
-    /// The chunks of the base that come next, and are in no step yet.
+    /// The pending run of base chunks, which has not been written as a step yet.
     run: Range<u32>,
     output: Vec<u8>,
 }
@@ -38,7 +38,8 @@ impl Encoder {
     /// none.
     pub fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
         self.uncut.extend_from_slice(bytes);
-        // With fewer bytes in sight, a cut would depend on how the stream was split into pieces.
+        // With fewer bytes buffered, a chunk boundary would depend on how the input was split
+        // across calls.
         self.cut_while_there_are(CHUNK_BYTES_MAX);
         std::mem::take(&mut self.output)
     }

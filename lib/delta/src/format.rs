@@ -1,14 +1,15 @@
-//! The bytes of a delta: [`MAGIC`], the fingerprint of the base's list of fingerprints, and steps.
-//! Numbers have four bytes, the lowest first.
+//! The delta format: [`MAGIC`], the fingerprint of the base's list of fingerprints, and steps.
+//! Numbers are four bytes, little-endian.
 
 /// The number is the version of the format.
 pub(crate) const MAGIC: [u8; 8] = *b"shoal-d1";
 
-/// A step that takes chunks from the base. The position of the first and their number follow.
+/// A step that copies chunks from the base. It is followed by the first chunk's position and the
+/// number of chunks.
 pub(crate) const COPY: u8 = b'C';
 /// A step that brings a new chunk. Its length and its bytes follow.
 pub(crate) const LITERAL: u8 = b'L';
-/// The last step. Without it, the delta has broken off.
+/// The last step. Without it, the delta is truncated.
 pub(crate) const END: u8 = b'E';
 
 /// Only the last chunk of a stream may be shorter.

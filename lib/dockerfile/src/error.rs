@@ -1,4 +1,4 @@
-//! Mistakes in a Dockerfile. All are the author's, so callers only pass on the text.
+//! Errors in a Dockerfile. All are the author's mistakes, so callers only pass on the message.
 
 /// An error in one instruction.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

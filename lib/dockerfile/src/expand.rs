@@ -27,7 +27,7 @@ pub struct Scope {
 #[derive(Clone, Copy, PartialEq)]
 enum Mode {
     Word,
-    /// Like a word, but escapes stay for the matcher.
+    /// Like a word, but escapes are kept for the pattern matcher.
     Pattern,
     DoubleQuoted,
 }
@@ -45,7 +45,7 @@ impl Scope {
         self.expand(Reader { escape: '\\', has_quotes: false, ..self.reader(text) }, text)
     }
 
-    /// About the bytes that a copy takes.
+    /// Returns the approximate memory size of a copy.
     pub fn bytes(&self) -> usize {
         self.variables.iter().map(|(name, value)| 2 * ENTRY_BYTES + name.len() + value.len()).sum()
     }

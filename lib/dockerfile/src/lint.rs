@@ -39,7 +39,8 @@ pub struct Surroundings {
     pub predefined: Variables,
     /// The client's `--build-arg`.
     pub args: Variables,
-    /// The configurations of base images, by name. On other bases, any variable may be defined.
+    /// The configurations of base images, by name. For a base image that is not listed, any
+    /// variable may be defined.
     pub bases: BTreeMap<String, Value>,
     pub ignored: IgnoreRules,
     /// The budget that the rules are charged to.
@@ -119,7 +120,7 @@ impl CheckOptions {
         Ok(options)
     }
 
-    /// Whether it turns a rule from its default to the opposite.
+    /// Whether these options toggle `rule`: enable it if it is experimental, or else skip it.
     fn turns(&self, rule: &str) -> bool {
         let named = if rule == EXPERIMENTAL { &self.experimental } else { &self.skipped };
         named.contains(rule) || named.contains("all")
@@ -130,7 +131,7 @@ impl CheckOptions {
 /// reported.
 ///
 /// # Errors
-/// `# check=` is invalid, or the budget has ended.
+/// Fails if `# check=` is invalid, or if the budget is exhausted.
 pub fn lint(file: &Dockerfile, around: &Surroundings) -> Result<Vec<Finding>> {
     let scope = Scope {
         variables: around.predefined.clone(),
@@ -512,7 +513,8 @@ impl<'a> Linter<'a> {
     }
 }
 
-/// The variables of a word that are not defined, each with one that is spelled alike.
+/// Returns the undefined variables in a word, each with a similarly spelled variable if there is
+/// one.
 fn undefined(scope: &Scope, word: &str) -> Vec<(String, Option<String>)> {
     let names = scope.names_in(word).into_iter().filter(|name| !scope.variables.contains_key(name));
     let is_paid = |name: &String| scope.budget.spend(scope.variables.len() * name.len()).is_ok();

@@ -6,7 +6,8 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 
 const INSTRUCTIONS_MAX: usize = 4000;
-/// Flags and arguments of all instructions. Some work grows with the square of their number.
+/// Maximum total number of flags and arguments in all instructions. Some processing is quadratic in
+/// this number.
 const WORDS_MAX: usize = 20_000;
 
 /// A parsed file.

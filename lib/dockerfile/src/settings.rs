@@ -15,8 +15,8 @@ use std::path::Path;
 /// Maximum number of ports in one EXPOSE: every port of all three protocols.
 const PORTS_MAX: usize = 3 << 16;
 
-/// The `config` object of an image. It stays JSON, so that unknown fields reach the images built on
-/// it.
+/// The `config` object of an image. It is kept as JSON, so that derived images inherit unknown
+/// fields.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     pub fields: Map<String, Value>,
@@ -44,7 +44,7 @@ impl Settings {
         Ok(())
     }
 
-    /// About the bytes that a copy takes.
+    /// Returns the approximate memory size of a copy.
     pub fn bytes(&self) -> usize {
         object_bytes(&self.fields)
     }

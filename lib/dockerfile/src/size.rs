@@ -3,7 +3,7 @@
 use serde_json::Value;
 use shoal_tree::budget::ENTRY_BYTES;
 
-/// About the bytes that a copy of `value` takes.
+/// Returns the approximate memory size of a copy of `value`.
 pub fn json_bytes(value: &Value) -> usize {
     ENTRY_BYTES
         + match value {

@@ -1,5 +1,5 @@
-//! The certificates for one registry, as Docker keeps them: CA certificates in `*.crt`, this
-//! machine's own in `NAME.cert` and `NAME.key`.
+//! The certificates for one registry, in Docker's layout: CA certificates in `*.crt`, and this
+//! machine's client certificate in `NAME.cert` and `NAME.key`.
 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -27,7 +27,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 const REDIRECTS_MAX: usize = 10;
 /// Largest body of an error.
 const MESSAGE_BYTES_MAX: u64 = 256 << 10;
-/// Most characters of a server's own words in an error.
+/// Maximum number of characters from a server's message that an error includes.
 const MESSAGE_CHARS_MAX: usize = 500;
 
 #[derive(Debug, thiserror::Error)]
@@ -53,8 +53,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Servers that ask for a certificate are shown `identity`. Without `proxies`, every connection
-    /// is direct.
+    /// Creates a client. `identity` is presented to servers that request a client certificate.
+    /// Without `proxies`, every connection is direct.
     pub fn new(trust: Trust, identity: Option<CertifiedKey>, proxies: Option<&Proxies>) -> Self {
         Self::within(Reach::Anywhere, trust, identity, proxies)
     }

@@ -22,19 +22,19 @@ use std::time::Duration;
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
-/// Covers the name lookup, TCP, a proxy's tunnel and the TLS handshake.
+/// Timeout for connecting. It covers the name lookup, TCP, a proxy's tunnel and the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Which certificates a server may present.
 pub enum Trust {
     /// Certificates are trusted if the system's CAs or these CAs issued them.
     Authorities(Vec<CertificateDer<'static>>),
-    /// Any: the server is on this machine, or was declared insecure.
+    /// Any certificate is accepted, because the server is on this machine or was declared insecure.
     Anyone,
 }
 
 impl Trust {
-    /// A TLS client that still lacks its own certificate.
+    /// Returns a TLS client config builder that has no client certificate yet.
     pub fn client(self) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
         #[expect(
             deprecated,
@@ -106,7 +106,8 @@ impl Connector {
                 let mut tcp = HttpConnector::new_with_resolver(self.reach.clone());
                 tcp.enforce_http(false);
                 tcp.set_nodelay(true);
-                // Shared among the host's addresses, so that a dead one leaves time for the next.
+                // The timeout is divided among the host's addresses, so that a dead address leaves
+                // time for the next.
                 tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
                 Stream::new(tcp.call(target.clone()).await.map_err(io::Error::other)?)
             }
@@ -139,8 +140,8 @@ impl Service<Uri> for Connector {
 #[cfg(target_os = "linux")]
 pub fn system_authorities() -> impl Iterator<Item = CertificateDer<'static>> {
     let mut found = rustls_native_certs::load_native_certs().certs;
-    // With either variable the library reads nothing else. As with Docker, a private CA in one of
-    // them must not cut the machine off from public registries.
+    // If either variable is set, the library skips the system's CAs. As with Docker, adding a
+    // private CA this way must not cut the machine off from public registries.
     if ["SSL_CERT_FILE", "SSL_CERT_DIR"].iter().any(|name| std::env::var_os(name).is_some()) {
         for dir in openssl_probe::candidate_cert_dirs() {
             found.extend(rustls_native_certs::load_certs_from_paths(None, Some(dir)).certs);

@@ -11,11 +11,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 /// Sends `request` as HTTP/1.0, so that the server closes the connection after its answer. It adds
 /// no header but `Content-Length`, follows no redirect and has no deadline.
 ///
-/// The body of the answer is what has arrived of its first `bytes_max` bytes. A body that breaks
-/// off is no error, because many servers close without the notice of TLS.
+/// The returned body is whatever arrived, up to `bytes_max` bytes. A truncated body is not an
+/// error, because many servers close the connection without a TLS `close_notify`.
 ///
 /// # Errors
-/// The connection fails before the head of an answer has arrived, or the answer is not HTTP.
+/// Fails if the connection breaks before the response headers have arrived, or if the response is
+/// not HTTP.
 pub async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<Bytes>,

@@ -1,9 +1,9 @@
 //! The HTTP client for registries and downloads: proxies, TLS, redirects, and bounds on time and
 //! size.
 //!
-//! A URL is parsed once, so the server that gets a credential is the one that it was chosen for. An
-//! `Authorization` header never follows a redirect to another server. A [`Reach`] keeps a client
-//! from servers that are not public.
+//! A URL is parsed only once, so a credential goes to the same server that it was chosen for. An
+//! `Authorization` header never follows a redirect to another server. A [`Reach`] stops a client
+//! from connecting to non-public servers.
 //!
 //! [`exchange()`] sends one request on a connection that the caller has made.
 #![forbid(unsafe_code)]

@@ -1,5 +1,5 @@
-//! The body of a request. It can be sent any number of times, since a challenge or a redirect asks
-//! for it again.
+//! A request body that can be sent any number of times, because an authentication challenge or a
+//! redirect requires resending it.
 
 use bytes::Bytes;
 use futures_util::stream;
@@ -37,7 +37,7 @@ impl Payload {
         }
     }
 
-    /// `pieces` grows as long as the connection takes data.
+    /// Returns the body. The counter `pieces` keeps increasing while the connection accepts data.
     pub(crate) fn body(&self, pieces: Arc<AtomicU64>) -> Body {
         let (file, Range { start, end }, on_sent) = match self {
             Self::Bytes(bytes) => {

@@ -1,7 +1,7 @@
 //! Which addresses a client may connect to.
 //!
-//! The check is made on the address that a connection goes to, so neither a redirect nor a name
-//! whose address changes gets around it.
+//! The check applies to the address that is actually connected to, so neither a redirect nor DNS
+//! rebinding can bypass it.
 
 use futures_util::future::BoxFuture;
 use hyper_util::client::legacy::connect::dns::Name;
@@ -10,7 +10,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::task::{Context, Poll};
 use tower_service::Service;
 
-/// Where clouds serve their metadata outside of the link-local ranges: Alibaba, Azure, and in IPv6
+/// The cloud metadata addresses outside of the link-local ranges: Alibaba, Azure, and in IPv6
 /// Scaleway, Amazon, Google, Oracle and Akamai.
 const METADATA: [IpAddr; 7] = [
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
@@ -68,7 +68,8 @@ impl Reach {
         io::Error::new(io::ErrorKind::PermissionDenied, reason)
     }
 
-    /// Refuses a host that is written as an address, which no resolver gets to see.
+    /// Checks a host that is a literal IP address, because such a host bypasses the resolver's
+    /// check.
     pub(crate) fn check_literal(&self, host: &str) -> io::Result<()> {
         match host.parse() {
             Ok(address) if !self.admits(host, address) => Err(self.refusal(host)),
@@ -91,7 +92,7 @@ impl Reach {
     }
 }
 
-/// Resolves a name to those of its addresses that are within reach.
+/// Resolves a name, and returns only the allowed addresses.
 impl Service<Name> for Reach {
     type Response = std::vec::IntoIter<SocketAddr>;
     type Error = io::Error;
@@ -126,15 +127,15 @@ fn is_public(address: IpAddr) -> bool {
     !is_local(address)
         && match address {
             IpAddr::V4(address) => match address.octets() {
-                // "This network", carriers' NAT, assignments of the IETF, benchmarks, multicast and
-                // the reserved rest.
+                // "This network", carrier-grade NAT, IETF assignments, benchmarking, multicast and
+                // the remaining reserved range.
                 [0 | 224..=255, ..] | [100, 64..=127, ..] | [192, 0, 0, _] | [198, 18 | 19, ..] => {
                     false
                 }
                 _ => !address.is_private(),
             },
             IpAddr::V6(address) => match address.segments() {
-                // NAT64 leads to the IPv4 address at the end.
+                // A NAT64 address maps to the IPv4 address in its last four bytes.
                 [0x64, 0xff9b, 0, 0, 0, 0, ..] => is_public(last_four(address.octets())),
                 // Teredo and 6to4 carry an IPv4 address too.
                 [0x2001, 0, ..] | [0x2002, ..] => false,

@@ -69,7 +69,7 @@ fn rsa(parameters: &'static RsaParameters, key: &DecodingKey) -> Result<PublicKe
     let DecodingKeyKind::RsaModulusExponent { n, e } = key.kind() else {
         return Err(ErrorKind::InvalidKeyFormat.into());
     };
-    // Some providers write a zero before a number, which ring refuses.
+    // Some providers pad a number with a leading zero byte, which ring rejects.
     let number = |bytes: &[u8]| bytes.iter().copied().skip_while(|byte| *byte == 0).collect();
     Ok(PublicKey::Rsa(parameters, RsaPublicKeyComponents { n: number(n), e: number(e) }))
 }

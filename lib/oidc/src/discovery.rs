@@ -1,4 +1,4 @@
-//! Reads where a provider's endpoints are, and its keys.
+//! Discovers a provider's endpoints and keys.
 
 use crate::error::{ProviderError, quote};
 use crate::keys::KeySet;
@@ -14,7 +14,8 @@ pub(crate) struct Published {
     pub(crate) authorization: Option<Url>,
     pub(crate) device_authorization: Option<Url>,
     pub(crate) token: Option<Url>,
-    /// Whether the client's secret goes into the form, because the provider takes none in a header.
+    /// Whether the client secret is sent in the form body, because the provider does not accept it
+    /// in a header.
     pub(crate) wants_secret_in_form: bool,
     /// Whether the provider adds the `iss` parameter when it redirects a browser back (RFC 9207).
     pub(crate) names_itself: bool,

@@ -4,14 +4,14 @@
 use shoal_http::RequestError;
 use shoal_model::primitives::error::ReportedError;
 
-/// Longest piece of a token or of a provider's answer in a message.
+/// Maximum length of an excerpt from a token or a provider's response in a message.
 const QUOTE_CHARS_MAX: usize = 300;
 
 pub(crate) fn quote(text: &str) -> String {
     shoal_model::primitives::error::printable(text, QUOTE_CHARS_MAX)
 }
 
-/// Why a token proves nothing.
+/// Why a token is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     #[error("the token is not a JSON Web Token that is signed with a public key")]
@@ -61,7 +61,7 @@ pub enum ProviderError {
     Lacks(&'static str),
     #[error("too many logins are under way: try again in a moment")]
     Busy,
-    /// The last attempt to read its keys failed, and the next one is not due.
+    /// The last attempt to read the provider's keys failed, and it is too early to retry.
     #[error(transparent)]
     Earlier(ReportedError),
 }

@@ -7,15 +7,15 @@ use oauth2::{PkceCodeChallenge, PkceCodeVerifier};
 use shoal_model::primitives::id::ProviderId;
 use std::str::FromStr;
 
-/// Ties the steps of a login together. The state, the nonce and the verifier of PKCE all derive
-/// from it, so only whoever began a login can finish it.
+/// Ties the steps of a login together. The state, the nonce and the PKCE verifier all derive from
+/// this secret, so only the party that started a login can finish it.
 pub struct Flow {
     provider_id: ProviderId,
     secret: [u8; 32],
 }
 
 impl Flow {
-    /// The caller owns the random source.
+    /// The caller supplies the random secret.
     pub const fn new(provider_id: ProviderId, secret: [u8; 32]) -> Self {
         Self { provider_id, secret }
     }
@@ -25,7 +25,7 @@ impl Flow {
         self.provider_id
     }
 
-    /// The text for the browser or the client.
+    /// Returns the flow as text, for the browser or the client to keep.
     pub fn reveal(&self) -> String {
         format!("{}.{}", self.provider_id, BASE64.encode(self.secret))
     }

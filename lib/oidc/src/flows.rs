@@ -1,5 +1,5 @@
-//! The logins of people: by an authorization code in a browser, and by the device flow (RFC 8628)
-//! for the command line.
+//! Interactive user logins. A browser uses the authorization code flow. The command line uses the
+//! device flow (RFC 8628).
 
 use crate::discovery::Published;
 use crate::error::{LoginError, ProviderError, quote};
@@ -27,7 +27,7 @@ const DEVICE_LOGIN_MAX: Duration = Duration::from_secs(1800);
 const POLL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
-/// What a provider has put into the address to which it sent the browser back.
+/// The parameters that a provider added to the URL to which it redirected the browser.
 #[derive(Clone, Copy)]
 pub struct BrowserReturn<'a> {
     pub state: &'a str,
@@ -35,7 +35,7 @@ pub struct BrowserReturn<'a> {
     pub issuer: Option<&'a str>,
 }
 
-/// A login that waits for its person to confirm it in a browser.
+/// A device login that is waiting for the user to confirm it in a browser.
 pub struct DeviceLogin {
     pub device_code: String,
     pub user_code: String,
@@ -46,7 +46,7 @@ pub struct DeviceLogin {
 
 /// What a provider says about a [`DeviceLogin`].
 pub enum DeviceAnswer {
-    /// Ask again, and from now on wait this much longer each time.
+    /// Poll again, and increase the polling interval by this much.
     Pending {
         slow_down: Duration,
     },
@@ -71,10 +71,11 @@ type Client = oauth2::Client<
 >;
 
 impl Issuer {
-    /// The address at the provider to which a browser goes. From there it comes back to `redirect`.
+    /// Returns the provider's authorization URL for the browser. The provider then redirects the
+    /// browser to `redirect`.
     ///
     /// # Errors
-    /// The provider can't be reached, or has no such logins.
+    /// Fails if the provider can't be reached, or does not support browser logins.
     pub async fn begin_in_browser(
         self: &Arc<Self>,
         flow: &Flow,
@@ -93,10 +94,10 @@ impl Issuer {
         Ok(request.url().0)
     }
 
-    /// Trades the code that a browser has brought back for the token of its person.
+    /// Exchanges the authorization code that a browser has brought back for the user's token.
     ///
     /// # Errors
-    /// The code is not of this flow, or the provider refuses it.
+    /// Fails if the code does not belong to this flow, or if the provider rejects it.
     pub async fn finish_in_browser(
         self: &Arc<Self>,
         flow: &Flow,
@@ -105,7 +106,7 @@ impl Issuer {
     ) -> Result<VerifiedToken, LoginError> {
         let _turn = self.turn()?;
         let published = self.published().await?;
-        // A code must not go to another provider than the one that it came from.
+        // A code must only be sent to the provider that issued it.
         let is_from_here = (returned.issuer)
             .map_or(!published.names_itself, |issuer| issuer == self.provider.spec.issuer);
         if returned.state != flow.state() || !is_from_here {
@@ -120,7 +121,7 @@ impl Issuer {
         self.person(answer.map_err(failure)?, Some(&flow.nonce())).await
     }
 
-    /// Asks the provider for the code that a person confirms.
+    /// Requests the code that the user must confirm from the provider.
     ///
     /// # Errors
     /// The provider can't be reached, has no device flow, or refuses the cluster's client.
@@ -164,9 +165,9 @@ impl Issuer {
         let published = self.published().await?;
         let client = self.client(&published)?.set_token_uri(token_url(&published)?);
         self.count_step()?;
-        // The library polls in a loop of its own, from the provider's first answer. Here the client
-        // does the waiting, so the loop is left at its first pause, which is longer than zero only
-        // if the provider asks for that.
+        // The library runs its own polling loop, starting from the provider's first response. Here
+        // the client does the waiting instead, so the loop is exited at its first sleep. That sleep
+        // is longer than zero only if the provider asks to slow down.
         let begun: StandardDeviceAuthorizationResponse =
             serde_json::from_value(serde_json::json!({
                 "device_code": device_code,

@@ -13,16 +13,17 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-/// Keys of this age are read again, so one that the provider has withdrawn stops counting.
+/// Keys older than this are fetched again, so that a key which the provider has withdrawn is no
+/// longer accepted.
 const FRESH_FOR: Duration = Duration::from_secs(300);
-/// While the provider does not answer, its keys count up to this age.
+/// While the provider is unreachable, its cached keys are accepted up to this age.
 const USABLE_FOR: Duration = Duration::from_secs(3600);
 /// The least time between two attempts to read the keys.
 const READ_PAUSE: Duration = Duration::from_secs(10);
-/// Bounds the steps of logins that one manager passes on to one provider.
+/// Rate limit for the login requests that one manager forwards to one provider.
 const STEPS_PER_SECOND_MAX: u32 = 20;
-/// The logins that may wait for one provider at a time. Each holds an unauthenticated client's
-/// connection.
+/// Maximum number of logins that may wait for one provider concurrently. Each keeps an
+/// unauthenticated client's connection open.
 const WAITING_MAX: usize = 16;
 
 /// The providers that this manager has had logins for.
@@ -30,8 +31,8 @@ const WAITING_MAX: usize = 16;
 pub struct Issuers(Mutex<Vec<Arc<Issuer>>>);
 
 impl Issuers {
-    /// The first of the cluster's `providers` that is `wanted`. Those that the cluster no longer
-    /// has are forgotten.
+    /// Returns the first of the cluster's `providers` that is `wanted`. Cached providers that the
+    /// cluster no longer has are dropped.
     pub fn find(
         &self,
         providers: &[Provider],
@@ -63,7 +64,7 @@ pub struct Issuer {
     published: Mutex<Option<(Instant, Arc<Published>)>>,
     /// Locked while the keys are read.
     last_read: Arc<tokio::sync::Mutex<Option<Read>>>,
-    /// The start of the present second, and the steps in it.
+    /// The start of the current one-second window, and the number of login steps in it.
     steps: Mutex<(Instant, u32)>,
     turns: Semaphore,
 }
@@ -82,7 +83,8 @@ impl Issuer {
     /// Checks the token that a CI job has brought.
     ///
     /// # Errors
-    /// The token is not good for this `audience`, or the provider's keys can't be read.
+    /// Fails if the token is not valid for this `audience`, or if the provider's keys can't be
+    /// read.
     pub async fn verify_job(
         self: &Arc<Self>,
         token: &str,
@@ -145,13 +147,13 @@ impl Issuer {
         (read_at.elapsed() < age).then_some(published)
     }
 
-    /// Reads the keys again, or gives the outcome of an attempt that has just ended.
+    /// Fetches the keys again, or returns the outcome of an attempt that has just ended.
     async fn read(self: &Arc<Self>) -> Result<Arc<Published>, ProviderError> {
         let mut last = Arc::clone(&self.last_read).lock_owned().await;
         if let Some(read) = last.as_ref().filter(|read| read.ended_at.elapsed() < READ_PAUSE) {
             return read.outcome.clone().map_err(ProviderError::Earlier);
         }
-        // In a task of its own, because a caller who hangs up must not undo the attempt.
+        // Run in a separate task, so that a caller that disconnects does not cancel the attempt.
         let issuer = Arc::clone(self);
         let reading = shoal_spawn::spawn(async move {
             let outcome = discover(&issuer.web, &issuer.provider.spec.issuer).await;
@@ -168,7 +170,7 @@ impl Issuer {
     }
 }
 
-/// Which logins of people a provider offers.
+/// Which interactive login flows a provider supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Abilities {
     pub has_browser_flow: bool,
@@ -178,7 +180,7 @@ pub struct Abilities {
 /// Reads what a provider publishes, before it is added.
 ///
 /// # Errors
-/// No login through it could work.
+/// Fails if no login through this provider could work.
 pub async fn probe(spec: &ProviderSpec) -> Result<Abilities, ProviderError> {
     let published = discover(&Web::new(spec), &spec.issuer).await?;
     let has_browser_flow = published.authorization.is_some();

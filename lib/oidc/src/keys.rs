@@ -23,7 +23,7 @@ impl KeySet {
     /// left out.
     ///
     /// # Errors
-    /// It is no such set, or no key is left.
+    /// Fails if the JSON is not a key set, or if no usable key remains.
     pub fn parse(json: &[u8]) -> Result<Self, ProviderError> {
         #[derive(Deserialize)]
         struct Published {
@@ -36,7 +36,8 @@ impl KeySet {
         if keys.is_empty() { Err(ProviderError::NoKeys) } else { Ok(Self(keys)) }
     }
 
-    /// The key with this id. A token may leave the id out only if there is no choice.
+    /// Returns the key with this id. A token may omit the id only if there is just one key to
+    /// choose from.
     pub(crate) fn find(&self, id: Option<&str>) -> Option<&Key> {
         match (id, self.0.as_slice()) {
             (None, [only]) => Some(only),

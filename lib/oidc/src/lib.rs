@@ -1,14 +1,14 @@
-//! The client's side of OpenID Connect: it reads a provider's keys, plays the flows of a login, and
-//! checks tokens. See docs/reference/single-sign-on.md.
+//! The client side of OpenID Connect: reads a provider's keys, runs the login flows, and verifies
+//! tokens. See docs/reference/single-sign-on.md.
 //!
 //! # Modules
 //!
-//! * `token` checks a signed token against the `keys` of its provider, without any I/O. `crypto`
-//!   gives jsonwebtoken the signatures of ring.
+//! * `token` verifies a signed token against its provider's `keys`, without any I/O. `crypto` lets
+//!   jsonwebtoken verify signatures with ring.
 //! * `web` sends the requests to a provider, and `discovery` reads its addresses and keys.
 //!   `issuers` keeps those for a while.
-//! * `flows` has the logins of people, in a browser and on a device. `flow` is the secret that ties
-//!   the steps of one together.
+//! * `flows` implements interactive logins, in a browser and by the device flow. `flow` is the
+//!   secret that ties the steps of one login together.
 //!
 //! # What it never does
 //!
@@ -16,10 +16,10 @@
 //!
 //! # Invariants
 //!
-//! * A token chooses neither the algorithm, nor the key, nor an address. It can only name one of
-//!   its provider's keys.
-//! * Only a job brings its own token. That of a person comes straight from the provider.
-//! * A login that has begun takes no memory here, so any manager can finish it.
+//! * A token can't choose the algorithm, or supply a key or an address. It can only name one of its
+//!   provider's keys.
+//! * Only a CI job presents its own token. A person's token is fetched directly from the provider.
+//! * A login in progress keeps no state here, so any manager can finish it.
 //! * Requests to a provider use HTTPS and follow no redirect. Their rate, their number, their time
 //!   and the size of their answers are bounded.
 #![forbid(unsafe_code)]

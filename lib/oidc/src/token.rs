@@ -15,7 +15,8 @@ const TOKEN_BYTES_MAX: usize = 32 << 10;
 const SUBJECT_BYTES_MAX: usize = 255;
 /// By how much the clocks of a provider and a manager may differ.
 const LEEWAY_SECONDS: i64 = 60;
-/// No token counts for longer than this after it was made, so none has to be remembered for longer.
+/// Maximum token age. An older token is never accepted, so no token has to be remembered for
+/// longer.
 const AGE_SECONDS_MAX: i64 = 24 * 3600;
 /// The times in a token are clamped to this value. A [`Timestamp`] can still hold it after
 /// `LEEWAY_SECONDS` and `AGE_SECONDS_MAX` are added.
@@ -23,7 +24,7 @@ const TIME_SECONDS_MAX: i64 = 9_000_000_000;
 
 type Payload = Map<String, Value>;
 
-/// What a token must say.
+/// The claim values that a token must have.
 #[derive(Debug, Clone, Copy)]
 pub struct Expected<'a> {
     pub provider_id: ProviderId,
@@ -32,10 +33,11 @@ pub struct Expected<'a> {
     pub now: Timestamp,
 }
 
-/// For whom a token must have been made.
+/// The recipient for which a token must have been issued.
 #[derive(Debug, Clone, Copy)]
 pub enum Recipient<'a> {
-    /// A job's token has this audience and no other, because any other recipient could use it here.
+    /// A job's token must have this audience and no other. Otherwise any of its other recipients
+    /// could replay it here.
     Cluster { audience: &'a str },
     /// A person's token was issued to this client. The device flow has no nonce.
     Client { id: &'a str, nonce: Option<&'a str> },
@@ -45,7 +47,7 @@ pub enum Recipient<'a> {
 /// admin has added.
 ///
 /// # Errors
-/// The text is no token, or names no issuer.
+/// Fails if the text is not a token, or names no issuer.
 pub fn claimed_issuer(text: &str) -> Result<String, TokenError> {
     let payload: Payload = jsonwebtoken::dangerous::insecure_decode_claims(bounded(text)?)
         .map_err(|_| TokenError::Malformed)?;
@@ -55,7 +57,7 @@ pub fn claimed_issuer(text: &str) -> Result<String, TokenError> {
 /// Checks the signature, the issuer, the audience and the times of a token.
 ///
 /// # Errors
-/// One of them is wrong or missing.
+/// Fails if any of these is wrong or missing.
 pub fn verify(
     text: &str,
     keys: &KeySet,
@@ -86,8 +88,8 @@ fn signed_payload(text: &str, keys: &KeySet) -> Result<Payload, TokenError> {
         return Err(TokenError::Malformed);
     }
     let key = keys.find(header.kid.as_deref()).ok_or(TokenError::UnknownKey)?;
-    // The library checks only the signature, because it would read the clock itself, and would
-    // accept a list of issuers or audiences if one of them fits.
+    // Let the library check only the signature. It would otherwise read the clock itself, and would
+    // accept a list of issuers or audiences if any one of them matches.
     let mut only_signature = Validation::new(key.algorithm);
     only_signature.required_spec_claims.clear();
     only_signature.validate_exp = false;
@@ -138,8 +140,8 @@ fn check_recipient(claims: &Claims, recipient: Recipient<'_>) -> Result<(), Toke
     }
 }
 
-/// Texts, numbers, truth values and lists of those. Any other value matches no rule, and is left
-/// out.
+/// Extracts the claims that are strings, numbers, booleans or lists of those. Any other value can
+/// match no rule, and is left out.
 fn claims(payload: Payload) -> Claims {
     let scalar = |value: Value| match value {
         Value::String(text) => Some(text),
@@ -153,8 +155,8 @@ fn claims(payload: Payload) -> Claims {
     Claims(payload.into_iter().map(|(name, value)| (name, values(value))).collect())
 }
 
-/// Anybody can turn a signature of ECDSA into another valid one, so the signature is no part of the
-/// id.
+/// Returns a token's id. It excludes the signature, because anybody can turn an ECDSA signature
+/// into another valid one.
 fn id(text: &str) -> SpentTokenId {
     let signed = text.rsplit_once('.').map_or(text, |(signed, _)| signed);
     let digest = ring::digest::digest(&ring::digest::SHA256, signed.as_bytes());

@@ -9,7 +9,7 @@ use shoal_http::{Client, Payload, Proxies, Request, RequestError, Trust, Url};
 use shoal_model::access::oidc::ProviderSpec;
 use std::time::Duration;
 
-/// Covers a whole request, with the connection and the body of the answer.
+/// Timeout for a whole request, including connecting and reading the response body.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 const ANSWER_BYTES_MAX: u64 = 256 << 10;
 const JSON: &str = "application/json";
@@ -36,7 +36,7 @@ impl Web {
         }
     }
 
-    /// Every request of OAuth is a form that is posted.
+    /// Sends an OAuth request, which is always a form POST.
     async fn post(&self, request: HttpRequest) -> Result<HttpResponse, ProviderError> {
         let (head, form) = request.into_parts();
         let url = https(&head.uri.to_string())?;

@@ -1,7 +1,7 @@
 //! Lets the periodic checks of a process wake up together.
 //!
 //! Waking a thread costs far more than most checks do. A loop that pauses here resumes at the next
-//! multiple of its period, counted from one moment for the whole process. Loops whose periods are
+//! multiple of its period, counted from a process-wide start time. Loops whose periods are
 //! multiples of each other then share their wake-ups, so choose a multiple of 500 ms.
 
 use std::sync::OnceLock;
@@ -10,8 +10,8 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 static ORIGIN: OnceLock<Instant> = OnceLock::new();
 
-/// Starts the beat of this process. Until then each pause lasts its whole period, so a test or a
-/// simulation does not depend on when its process began.
+/// Sets the process-wide start time for aligned wake-ups. Until this is called, each pause lasts
+/// its whole period, so a test or a simulation does not depend on when its process started.
 pub fn start() {
     ORIGIN.get_or_init(Instant::now);
 }

@@ -6,9 +6,9 @@
 //! result other than `()`. Everything else is as in [`tokio::task`]. For the same reason, give a
 //! `JoinSet` or a `TaskTracker` a boxed future.
 //!
-//! Long computations must not hold up other tasks. `poll_blocking` moves a future that computes to
-//! a blocking thread. `compute` runs a closure where it is, and moves the other tasks of that
-//! thread away.
+//! Long computations must not block other tasks. `poll_blocking` moves a CPU-heavy future to a
+//! blocking thread. `compute` runs a closure on the current thread, and moves that thread's other
+//! tasks away.
 //!
 //! A loop that checks something periodically takes its pauses from [`beat`]. [`semaphores`] limits
 //! the work of each user separately.
@@ -73,7 +73,8 @@ pub fn spawn_blocking_on<T: Send + 'static>(
 /// if the caller is cancelled.
 ///
 /// # Errors
-/// That of `work`, or the [`JoinError`] if the runtime shuts down before the work has begun.
+/// Returns the error of `work`, or the [`JoinError`] if the runtime shuts down before the work has
+/// started.
 pub async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, E>
 where
     T: Send + 'static,
@@ -86,7 +87,7 @@ where
 /// between two waits without holding up other tasks. It occupies no thread while it waits.
 ///
 /// # Panics
-/// Outside of a runtime, or if the future does.
+/// Panics outside of a runtime, or if the future panics.
 pub async fn poll_blocking<T: Send + 'static>(
     mut future: Pin<Box<dyn Future<Output = T> + Send>>,
 ) -> T {
@@ -150,7 +151,8 @@ impl<T: 'static> Future for JoinHandle<T> {
     type Output = Result<T, JoinError>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        // A `match` compiles to one function for each `T`, and `map` to five.
+        // Use `match`, because it compiles to one function for each `T`, whereas `map` compiles to
+        // five.
         match Pin::new(&mut self.get_mut().task).poll(context) {
             Poll::Ready(Ok(output)) => match output.downcast() {
                 Ok(output) => Poll::Ready(Ok(*output)),
@@ -162,13 +164,13 @@ impl<T: 'static> Future for JoinHandle<T> {
     }
 }
 
-/// A [`JoinHandle`] whose task ends with it.
+/// A [`JoinHandle`] that aborts its task when dropped.
 #[derive(Debug)]
 #[must_use = "dropping the handle aborts the task"]
 pub struct AbortOnDropHandle<T>(JoinHandle<T>);
 
 impl<T> AbortOnDropHandle<T> {
-    /// Ties the task to the returned value.
+    /// Wraps `handle`, so that dropping the result aborts the task.
     pub fn new(handle: JoinHandle<T>) -> Self {
         Self(handle)
     }
@@ -191,7 +193,8 @@ impl<T> Drop for AbortOnDropHandle<T> {
 type Output = Box<dyn Any + Send>;
 type Task = tokio::task::JoinHandle<Output>;
 
-/// Not an `async` block around the future, which would reserve memory for it twice.
+/// A future with its output type erased. Wrapping the future in an `async` block instead would
+/// reserve memory for it twice.
 trait ErasedFuture {
     fn poll_erased(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Output>;
 }

@@ -1,14 +1,14 @@
 //! Builders for the daemon's runtimes, whose idle threads keep little memory.
 //!
-//! The daemon's allocator has pages for each thread, and only that thread can give them back.
+//! The daemon's allocator keeps pages per thread, and only the owning thread can release them.
 
 use std::cell::Cell;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
 
-/// How long an idle thread for blocking work stays. tokio gives work to the thread that has waited
-/// longest, so with its 10 s, one job a second would keep ten threads for ever.
+/// How long an idle blocking thread is kept. tokio gives work to the thread that has been idle
+/// longest, so with its default of 10 s, one job per second would keep ten threads alive forever.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_millis(1_200);
 
 /// A thread releases its free memory at most once in this time.
@@ -16,7 +16,8 @@ const RELEASE_PERIOD: Duration = Duration::from_secs(5);
 
 static RELEASE: OnceLock<fn()> = OnceLock::new();
 
-/// Names the function that returns the calling thread's free memory. Only the first call counts.
+/// Registers the function that releases the calling thread's free memory. Only the first call has
+/// an effect.
 pub fn release_memory_with(release: fn()) {
     RELEASE.get_or_init(|| release);
 }

@@ -1,4 +1,4 @@
-//! One semaphore for each key, so that whoever uses up its own permits keeps nobody else waiting.
+//! One semaphore per key, so that a caller that exhausts its own permits does not block any other.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ pub struct Semaphores<K> {
     used: Mutex<BTreeMap<K, Weak<Semaphore>>>,
 }
 
-/// Is given back when it is dropped.
+/// A permit, which is released when dropped.
 pub struct Permit {
     _held: Option<OwnedSemaphorePermit>,
 }

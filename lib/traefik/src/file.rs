@@ -6,10 +6,10 @@ use toml::de::{DeTable, DeValue};
 
 /// The most bytes of a file.
 const FILE_BYTES_MAX: usize = 256 << 10;
-/// The most bytes of the names that lead to one value. Each value repeats them.
+/// Size limit for the key path of one value. The path is repeated for every value.
 const PATH_BYTES_MAX: usize = 512;
 
-/// The names that lead to each value, and that value. The items of a list are joined by commas.
+/// Each value with its key path. The items of a list are joined by commas.
 pub(crate) type Flat = Vec<(Vec<String>, String)>;
 
 /// Why a file of Traefik can't be read. No message quotes a value.

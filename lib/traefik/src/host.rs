@@ -1,7 +1,9 @@
 //! Orders the routers that claim one host as Traefik does, and generates that host's routes.
 //!
 //! Traefik has one list of routers for HTTPS and one for plain HTTP, so each is ordered separately.
-//! A closed claim becomes a route only where another route would otherwise get its requests.
+//! A claim is one alternative of a router's rule, and a closed claim is one whose requests are
+//! refused. A closed claim becomes a route only where another route would otherwise receive its
+//! requests.
 
 use crate::middleware::is_guarded;
 use crate::outcome::{Conflict, Contested, MadeRoute, Translation};
@@ -12,15 +14,17 @@ use shoal_model::ServiceId;
 use shoal_model::route::{Host, Narrowing, Priority, RouteOptions, RouteSpec, RouteTls};
 use std::cmp::Reverse;
 
-/// One host, and all that may get its requests.
+/// One host, with all the claims and routes that may receive its requests.
 pub(crate) struct Site<'s, 'a> {
     pub(crate) host: &'s Host,
     /// The claims that name the host or its wildcard, and the claims without a host that may match
     /// it.
     pub(crate) claims: Vec<&'s Claim<'a>>,
-    /// The routes that services' specs have for the host and for its wildcard.
+    /// The routes that service specs define directly, not through labels, for the host and its
+    /// wildcard.
     pub(crate) own_routes: Vec<OwnRoute<'a>>,
-    /// Proxies of 0.1.0 may get the routes. They know neither ranks nor narrow keys.
+    /// The routes may be sent to proxies of version 0.1.0, which support neither ranks nor narrow
+    /// keys.
     pub(crate) is_for_old_proxies: bool,
 }
 
@@ -28,7 +32,8 @@ pub(crate) struct Site<'s, 'a> {
 struct Entry<'a> {
     claim: Claim<'a>,
     rank: Priority,
-    /// In the list for plain HTTP: the claim is about HTTPS, so its requests are redirected.
+    /// This entry is in the plain HTTP list but its claim is for HTTPS, so its requests are
+    /// redirected.
     is_redirect: bool,
     /// A route of a service's spec has the same host and path, and so replaces the claim.
     is_replaced: bool,
@@ -86,7 +91,7 @@ impl<'a> Site<'_, 'a> {
         entry.claim.term.host.as_ref() == Some(self.host)
     }
 
-    /// Makes the routes and the reports of one list.
+    /// Generates the routes and the reports for one router list (HTTPS or plain HTTP).
     fn order(&self, mut entries: Vec<Entry<'a>>, out: &mut Translation) {
         self.close_ties(&mut entries, out);
         entries.sort_by_key(|entry| Reverse(entry.rank));
@@ -99,7 +104,8 @@ impl<'a> Site<'_, 'a> {
         let mut live: Vec<&Entry<'a>> = Vec::new();
         for entry in entries {
             let hides = |earlier: &&&Entry<'a>| {
-                // A route of Shoal's own does not hide a guarded router for a path below it.
+                // A route from a service spec does not shadow a router with access control for a
+                // path below it.
                 let is_unguarded = entry.opening().is_some_and(|found| !is_guarded(&found.options));
                 let is_before = earlier.rank > entry.rank
                     || (earlier.claim.region == entry.claim.region && self.is_named(earlier));
@@ -122,7 +128,8 @@ impl<'a> Site<'_, 'a> {
         }
     }
 
-    /// Closes the open claims between which Traefik would choose by chance, if the choice matters.
+    /// Closes open claims that are tied, so that Traefik would pick one at random, if the choice
+    /// matters.
     fn close_ties(&self, entries: &mut [Entry<'a>], out: &mut Translation) {
         let mut closed = Vec::new();
         for (at, entry) in entries.iter().enumerate() {
@@ -159,8 +166,8 @@ impl<'a> Site<'_, 'a> {
         }
     }
 
-    /// Whether a closed claim may be left out: it guards nothing, and all routes around it lead to
-    /// the same tasks.
+    /// Whether a closed claim can be omitted: it has no access control, and all routes that cover
+    /// it lead to the same tasks.
     fn is_idle(&self, entry: &Entry<'a>, all: &[Entry<'a>]) -> bool {
         let Some(target) = entry.claim.unguarded_target.filter(|_| entry.claim.outcome.is_err())
         else {
@@ -172,8 +179,9 @@ impl<'a> Site<'_, 'a> {
             && self.own_around(entry).all(|own| (own.service_id, own.spec.port) == target)
     }
 
-    /// The own routes that would get requests of a claim. A router without a host takes nothing
-    /// from them, unless the host is one of the labels too.
+    /// Returns the routes from service specs that would receive a claim's requests. A router
+    /// without a host takes no requests from these routes, unless the labels also define a route
+    /// for this host.
     fn own_around(&self, entry: &Entry<'a>) -> impl Iterator<Item = &OwnRoute<'a>> {
         let is_labelled = entry.claim.term.host.is_some()
             || self.claims.iter().any(|claim| claim.outcome.is_ok());
@@ -189,7 +197,8 @@ impl<'a> Site<'_, 'a> {
         })
     }
 
-    /// The service that would get requests of a closed or redirecting entry, if that had no route.
+    /// Returns the service that would receive the requests of a closed or redirecting entry if the
+    /// entry had no route.
     fn covered_service(&self, entry: &Entry<'a>, live: &[&Entry<'a>]) -> Option<ServiceId> {
         let below = live.iter().filter(|other| other.rank < entry.rank && entry.may_overlap(other));
         let mut open = below.filter(|other| !other.is_replaced).filter_map(|other| other.opening());
@@ -208,8 +217,9 @@ impl<'a> Site<'_, 'a> {
                 && entry.may_overlap(other)
         };
         let service_id = match entry.opening() {
-            // The wildcard's own route may be closed for the sake of another of its hosts. So the
-            // host gets a copy wherever the wildcard comes before one of its routers.
+            // The wildcard's route may be closed because of another host that it covers. So this
+            // host gets a copy of the route wherever the wildcard's router takes precedence over
+            // one of the host's routers.
             Some(_) if !self.is_named(entry) && !live.iter().any(is_named_below) => return None,
             Some(opening) => {
                 spec.port = opening.port;
@@ -236,15 +246,16 @@ impl<'a> Site<'_, 'a> {
         Some(MadeRoute { service_id, spec, closed_by })
     }
 
-    /// The routes for HTTPS come first, and within a list the higher ranks.
+    /// Adds a route. Must be called for HTTPS routes first, and within each list for higher ranks
+    /// first.
     fn add(&self, mut route: MadeRoute, out: &mut Translation) {
         if let Some(present) = out.routes.get_mut(&route.spec.key) {
             let is_twin = present.spec.options.tls != route.spec.options.tls;
             if is_twin && !self.is_for_old_proxies {
                 route.spec.key.only.is_plain_twin = true;
             } else {
-                // Old proxies can't tell `/api` from `/api/`, so the closed one of the two takes
-                // both.
+                // Old proxies can't distinguish `/api` from `/api/`, so if one of the two routes is
+                // closed, it handles both paths.
                 let is_partial =
                     present.spec.options.partial_segment || route.spec.options.partial_segment;
                 if !is_twin && route.spec.is_closed() {
@@ -259,7 +270,7 @@ impl<'a> Site<'_, 'a> {
         out.routes.entry(route.spec.key.clone()).or_insert(route);
     }
 
-    /// The refusal of a claim that an own route replaces.
+    /// Returns the refusal for a claim that is replaced by a route from a service spec.
     fn taken(&self, entry: &Entry<'a>, out: &mut Translation) -> Option<Refusal> {
         let own = self.replacement(&entry.claim).filter(|_| self.is_named(entry))?;
         if let Err(refusal) = &entry.claim.outcome {
@@ -279,8 +290,8 @@ impl<'a> Site<'_, 'a> {
         Some(Refusal::conflict(format!("it is a route of service `{}`", own.service_name)))
     }
 
-    /// Adds an entry's outcome to the report. The twin of a route, which only redirects plain HTTP,
-    /// is left out.
+    /// Adds an entry's outcome to the report. A route's twin, which only redirects plain HTTP, is
+    /// not reported.
     fn tell(&self, entry: &Entry<'a>, refusal: Option<Refusal>, out: &mut Translation) {
         if entry.is_redirect || !self.is_named(entry) {
             return;
@@ -291,7 +302,7 @@ impl<'a> Site<'_, 'a> {
     }
 }
 
-/// The refusal of an open claim that gets no request, since `earlier` gets them all.
+/// Returns the refusal for an open claim that is shadowed: `earlier` receives all of its requests.
 fn hidden(entry: &Entry<'_>, earlier: &Entry<'_>) -> Option<Refusal> {
     let is_same_router = entry.claim.source.id == earlier.claim.source.id
         && entry.claim.router == earlier.claim.router;

@@ -1,12 +1,13 @@
 //! Translates Traefik's labels to Shoal's routes. See docs/reference/traefik.md.
 //!
-//! A [`Definitions`] is what one service or one file defines. Sources can refer to each other, so
-//! [`translate`] takes those of a whole cluster together. This crate does no I/O and knows nothing
-//! of the store. The store parses the labels of each service once, and translates them when it is
-//! first asked after a change, never while it applies an entry.
+//! A [`Definitions`] holds what one source (a service or a file) defines. Sources can refer to each
+//! other, so [`translate`] takes the definitions of the whole cluster at once. This crate does no
+//! I/O and does not depend on the store. The store parses each service's labels once, and
+//! translates them on the first query after a change, never while applying a log entry.
 //!
 //! Shoal never serves a request that Traefik would refuse. A router that can't be translated safely
-//! therefore keeps its place in Traefik's order, and refuses the requests that it would have got.
+//! therefore keeps its position in Traefik's priority order, and refuses the requests that it
+//! matches. Such a route is called closed.
 
 #![forbid(unsafe_code)]
 
@@ -36,7 +37,7 @@ use scope::Scope;
 use shoal_model::route::Host;
 use std::collections::BTreeMap;
 
-/// The routes of a cluster's labels. The same input always gives the same result.
+/// Translates a cluster's labels into routes. The same input always gives the same result.
 pub fn translate(input: &Input<'_>) -> Translation {
     let scope = Scope::new(input);
     let mut out = Translation::default();

@@ -1,7 +1,7 @@
-//! Traefik's middlewares as the options of a route.
+//! Translates Traefik's middlewares into route options.
 //!
-//! An error means that the route must not open. So an unknown setting is one, unless it is known to
-//! protect nothing.
+//! An error means that the route must not serve requests. An unknown setting is therefore an error,
+//! unless it is known to protect nothing.
 
 use crate::options;
 use crate::rule::{self, Region};
@@ -13,8 +13,8 @@ use shoal_model::route::options::{RequestHeader, Stage};
 use shoal_model::route::{ForwardAuth, Host, RegexRedirect, RouteOptions};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Middlewares of one router, with those of its chains. This also ends a chain that contains
-/// itself.
+/// Maximum number of middlewares per router, including those in chains. The limit also stops the
+/// expansion of a chain that contains itself.
 const MIDDLEWARES_MAX: usize = 16;
 
 const SECOND: &str =
@@ -44,11 +44,12 @@ pub(crate) struct Effects<'a> {
     strip: Option<&'a Label>,
     /// Plain HTTP is redirected.
     pub(crate) needs_https: bool,
-    /// Version 0.1.0 could not honour the router's middlewares.
+    /// Version 0.1.0 did not support the router's middlewares.
     pub(crate) is_new: bool,
-    /// Why the middlewares may admit more requests than in Traefik, although 0.1.0 honoured them.
+    /// Why the middlewares may allow more requests than they do in Traefik, even though version
+    /// 0.1.0 accepted them.
     pub(crate) doubt: Option<String>,
-    /// A sentence for each label that has no effect.
+    /// A message for each label that has no effect.
     pub(crate) notes: Vec<String>,
 }
 
@@ -84,7 +85,8 @@ impl<'a> Effects<'a> {
         !self.options.labels.redirects.is_empty()
     }
 
-    /// The options for one alternative of the rule, and whether 0.1.0 could not make them.
+    /// Returns the route options for one alternative of the rule, and whether they are new
+    /// (unsupported in version 0.1.0).
     pub(crate) fn options(
         &self,
         host: Option<&Host>,
@@ -153,8 +155,8 @@ impl<'a> Effects<'a> {
                 return Err(Refusal::of_label(need("service")?, "this service is not defined"));
             }
             "errors" | "contenttype" if !scope.settings.is_reviewed => self.is_new = true,
-            // Nodes of 0.1.0 may be among the proxies until the labels are reviewed, and know none
-            // of what follows.
+            // Until the labels are reviewed, some proxies may still run version 0.1.0, which
+            // supports none of the middlewares below.
             _ if !scope.settings.is_reviewed => {}
             "errors" => self.error_pages(scope, middleware, need("service")?),
             "compress" => self.options.compression = options::compression(section, &mut self.notes),
@@ -179,8 +181,8 @@ impl<'a> Effects<'a> {
                 if setting.starts_with("statusrewrites.") { "statusrewrites" } else { setting };
             let is_idle =
                 (idle == ["*"] && !honoured.contains(&setting)) || idle.contains(&setting);
-            // Only a file's middleware is refused here for an unknown setting. In labels, that
-            // mistake casts doubt on the whole service.
+            // An unknown setting is rejected here only if the middleware comes from a file. In
+            // labels, the same mistake makes it uncertain that Traefik served the service at all.
             if middleware.source.id.is_none() && !schema::is_known_middleware(key, label) {
                 return Err(Refusal::of_label(
                     label,
@@ -204,8 +206,8 @@ impl<'a> Effects<'a> {
         if has_login { Stage::AfterLogin } else { Stage::BeforeLogin }
     }
 
-    /// Refuses a middleware that would evaluate a request without a header that an earlier one
-    /// sets.
+    /// Rejects a middleware that depends on a header set by an earlier middleware, if it would see
+    /// the request without that header.
     fn check_order(&self, kind: &str, label: &Label) -> Result<(), Refusal> {
         let mut late =
             self.options.request_headers.iter().filter(|header| header.stage == Stage::AfterLogin);
@@ -250,7 +252,7 @@ impl<'a> Effects<'a> {
         if !self.options.users.is_empty() {
             return Err(repeated(users));
         }
-        // Of two lines for one user, Traefik takes the last.
+        // If a user has two lines, Traefik uses the last one.
         let mut lines = BTreeMap::new();
         for line in users.items() {
             let [name, _] = line.split(':').collect::<Vec<_>>()[..] else {
@@ -377,14 +379,14 @@ impl<'a> Effects<'a> {
     }
 }
 
-/// Whether a setting of `headers` is read together with others.
+/// Whether this `headers` setting is parsed together with other settings instead of individually.
 fn is_read(setting: &str, is_reviewed: bool) -> bool {
     setting.starts_with("sts")
         || HEADERS.iter().any(|row| row.0 == setting)
         || (is_reviewed && options::is_of_cors(setting))
 }
 
-/// Appends the middlewares that `list` names, in the order in which they see a request.
+/// Appends the middlewares listed in `list`, in the order in which they process a request.
 fn expand<'a>(
     scope: &Scope<'a>,
     user: &Definitions,
@@ -404,8 +406,8 @@ fn expand<'a>(
     Ok(())
 }
 
-/// The settings of a kind that are honoured, and those that protect nothing and have no effect. `*`
-/// stands for all others.
+/// Returns the supported settings of a middleware kind, and the settings that are ignored because
+/// they protect nothing. `*` stands for all other settings.
 fn settings_of(
     kind: &str,
     is_reviewed: bool,
@@ -462,8 +464,9 @@ fn repeated(label: &Label) -> Refusal {
     Refusal::of_label(label, "a router can have only one middleware of this kind")
 }
 
-/// The host to which `redirect` sends `host`, if it is one of the usual expressions for a change of
-/// the host. `Some(None)`: it does not redirect `host`. `None`: it is not such an expression.
+/// Returns the host to which `redirect` sends `host`, if its regex is one of the common patterns
+/// for changing the host. Returns `Some(None)` if it does not redirect `host`, and `None` if it is
+/// not such a pattern.
 fn change_of_host(redirect: &RegexRedirect, host: &Host) -> Option<Option<Host>> {
     let without = |text: &str, ends: &[&str]| {
         ends.iter().find_map(|end| text.strip_suffix(end)).map(str::to_owned)

@@ -1,8 +1,8 @@
 //! The middlewares that change requests or responses and do no access control: request headers,
 //! CORS, compression, rate limits and pages for errors.
 //!
-//! A task may trust a request's header, so one that can't be set closes the route. The others only
-//! leave a note.
+//! A task may trust a request header, so the route is closed if such a header can't be set.
+//! Problems with the other settings only produce a note.
 
 use crate::rule;
 use crate::scope::{Definition, Refusal, Scope};
@@ -13,7 +13,7 @@ use shoal_model::route::options::{
 };
 use std::time::Duration;
 
-/// The most request headers that a route may set. Each request walks through that list.
+/// Maximum number of request headers that a route may set. The list is iterated for every request.
 const REQUEST_HEADERS_MAX: usize = 64;
 const ORIGIN_PATTERNS_MAX: usize = 8;
 
@@ -53,8 +53,8 @@ pub(crate) fn add_request_header(
     Ok(())
 }
 
-/// The rules of a middleware `headers`. As in Traefik, any of their settings has the proxy answer
-/// preflights.
+/// Parses the CORS rules of a `headers` middleware. As in Traefik, any CORS setting makes the proxy
+/// respond to preflight requests.
 pub(crate) fn cors(section: &Section, stage: Stage) -> Result<Option<Cors>, Refusal> {
     let patterns = section.get("headers.accesscontrolalloworiginlistregex");
     let origin_patterns = list(section, "headers.accesscontrolalloworiginlistregex");
@@ -103,7 +103,7 @@ pub(crate) fn compression(section: &Section, notes: &mut Vec<String>) -> Option<
     })
 }
 
-/// A middleware `ratelimit`. Without an average it limits nothing.
+/// Parses a `ratelimit` middleware. Without `average`, it sets no limit.
 pub(crate) fn rate_limit(section: &Section, stage: Stage) -> Option<RateLimit> {
     let period = section.get("ratelimit.period").and_then(|label| {
         let seconds = label.value.parse().ok().map(Duration::from_secs);
@@ -125,7 +125,8 @@ pub(crate) fn rate_limit(section: &Section, stage: Stage) -> Option<RateLimit> {
     })
 }
 
-/// A middleware `errors`, whose label `service` is given. The refusal says why it has no effect.
+/// Parses an `errors` middleware, given its `service` label. On failure, the refusal explains why
+/// the middleware has no effect.
 pub(crate) fn error_pages<'a>(
     scope: &Scope<'a>,
     middleware: Definition<'a>,

@@ -5,25 +5,25 @@ use shoal_model::route::traefik::LabelRoute;
 use shoal_model::route::{RouteKey, RouteSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The routes that the labels make, and what users are told about them.
+/// The routes generated from labels, and the reports on them that users see.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Translation {
-    /// The open routes, and the closed ones that keep requests from another route. None has the
-    /// host and the path of an own route.
+    /// The open routes, and the closed routes that stop requests from reaching another route. None
+    /// has the same host and path as a route from a service spec.
     pub routes: BTreeMap<RouteKey, MadeRoute>,
-    /// The keys of those routes for each service.
+    /// The keys in `routes`, grouped by service.
     pub keys: BTreeMap<ServiceId, Vec<RouteKey>>,
-    /// What has become of the routers of each service. Those of files are under `None`.
+    /// The outcome of each service's routers. Routers defined in files are under `None`.
     pub reports: BTreeMap<Option<ServiceId>, BTreeSet<LabelRoute>>,
-    /// For each service, a sentence on each label that has no effect.
+    /// For each service, one message per label that has no effect.
     pub notes: BTreeMap<ServiceId, BTreeSet<String>>,
     pub conflicts: BTreeSet<Conflict>,
 }
 
-/// One route that the labels make.
+/// A route generated from labels.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MadeRoute {
-    /// The service that it leads to. For a closed route, the one that would otherwise get its
+    /// The route's target service. For a closed route, the service that would otherwise receive its
     /// requests.
     pub service_id: ServiceId,
     pub spec: RouteSpec,
@@ -31,7 +31,7 @@ pub struct MadeRoute {
     pub closed_by: Option<LabelRoute>,
 }
 
-/// The labels of a service claim something that a service has already.
+/// A service's labels claim a route or a router name that is already in use by a service.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Conflict {
     /// The name of the service with the labels.
@@ -53,12 +53,12 @@ pub enum Contested {
 }
 
 impl Translation {
-    /// What has become of every router.
+    /// Returns the outcome of every router.
     pub fn all_reports(&self) -> impl Iterator<Item = &LabelRoute> {
         self.reports.values().flatten()
     }
 
-    /// What has become of the routers of one service.
+    /// Returns the outcomes of one service's routers.
     pub fn reports_of(&self, id: ServiceId) -> impl Iterator<Item = &LabelRoute> {
         self.reports.get(&Some(id)).into_iter().flatten()
     }

@@ -9,7 +9,7 @@ use shoal_model::route::options::RateLimit;
 use shoal_model::route::traefik::{LabelRoute, LabelRouteState};
 use std::time::Duration;
 
-/// The most characters of each text. Labels may hold anything.
+/// Maximum characters in each reported text, since labels can contain anything.
 const CHARS_MAX: usize = 600;
 
 pub(crate) fn report(claim: &Claim<'_>) -> LabelRoute {
@@ -39,7 +39,7 @@ pub(crate) fn report(claim: &Claim<'_>) -> LabelRoute {
     }
 }
 
-/// The target and the guards, such as `to web:80, basic-auth of 2 user(s)`.
+/// Describes the target and the access control, such as `to web:80, basic-auth of 2 user(s)`.
 fn describe(opening: &Opening<'_>) -> String {
     let options = &opening.options;
     if let Some(host) = &options.redirect {

@@ -17,7 +17,7 @@ const NO_PORT: &str = "the label `traefik.http.services.NAME.loadbalancer.server
                        or the router does not name its service";
 const UNREVIEWED: &str = "0.1.0 did not open it: answer `shoal swarm update --traefik-labels`";
 
-/// One alternative of a router's rule, and what is to become of its requests.
+/// One alternative of a router's rule, and how the requests that it matches are to be handled.
 #[derive(Clone)]
 pub(crate) struct Claim<'a> {
     pub(crate) source: &'a Definitions,
@@ -27,8 +27,8 @@ pub(crate) struct Claim<'a> {
     pub(crate) priority: i64,
     pub(crate) ports: Ports,
     pub(crate) outcome: Result<Opening<'a>, Refusal>,
-    /// The tasks to which a closed claim would have led without any guard. It takes nothing from a
-    /// route to the same tasks.
+    /// The service and port that a closed claim would have forwarded to, if it has no access
+    /// control. Such a claim does not block a route to the same target.
     pub(crate) unguarded_target: Option<(ServiceId, u16)>,
 }
 
@@ -38,27 +38,27 @@ pub(crate) enum Ports {
     /// Only on entry points that the internet does not reach.
     None,
     Plain,
-    /// The router has no setting of TLS and names no port, so it depends on Traefik's settings
-    /// whether it served HTTPS.
+    /// The router has no TLS setting and specifies no port, so whether it served HTTPS depends on
+    /// Traefik's own configuration.
     Any,
     Secure,
 }
 
-/// A route that a claim may open.
+/// The route that a claim becomes if it is allowed to serve requests.
 #[derive(Clone)]
 pub(crate) struct Opening<'a> {
     pub(crate) service: &'a Definitions,
     /// The port of the tasks, or 0 if the route only redirects.
     pub(crate) port: u16,
     pub(crate) options: RouteOptions,
-    /// Why the route closes once the operator has reviewed the labels.
+    /// Why the route will be closed once the operator has reviewed the labels.
     pub(crate) doubt: Option<String>,
     /// Version 0.1.0 did not open this route.
     is_new: bool,
 }
 
-/// The claims of all routers of `source`. Sentences on the labels without an effect are added to
-/// `notes`.
+/// Returns the claims of all routers in `source`. Adds a message to `notes` for each label that has
+/// no effect.
 pub(crate) fn claims<'a>(
     scope: &Scope<'a>,
     source: &'a Definitions,
@@ -95,8 +95,8 @@ pub(crate) fn claims<'a>(
         }
         for term in terms {
             let claim = router.claim(term, &evaluated);
-            // The router's narrow claim is kept as well, because a route of Shoal's own may replace
-            // the claim on the whole host.
+            // The router's narrower claim is kept too, because a route from a service spec may
+            // replace the claim on the whole host.
             if router.client_certificates().is_some() {
                 claims.push(Claim {
                     region: Region::default(),
@@ -118,8 +118,8 @@ pub(crate) fn claims<'a>(
     claims
 }
 
-/// One claim for each host in place of many closed ones, since the claims of a host are compared in
-/// pairs.
+/// Replaces many closed claims with one claim per host. This saves work, because a host's claims
+/// are compared pairwise.
 fn whole_hosts(mut claims: Vec<Claim<'_>>) -> Vec<Claim<'_>> {
     let mut seen = BTreeSet::new();
     claims.retain(|claim| claim.term.host.as_ref().is_some_and(|host| seen.insert(host)));
@@ -138,7 +138,7 @@ struct Router<'s, 'a> {
     section: &'a Section,
 }
 
-/// What holds for all alternatives of a router.
+/// The results that are common to all alternatives of a router's rule.
 struct Evaluated<'a> {
     effects: Effects<'a>,
     /// The tasks that the router leads to. A router that redirects needs no target.
@@ -163,7 +163,8 @@ impl<'a> Router<'_, 'a> {
         self.entry_points().any(|found| found == Some(kind))
     }
 
-    /// An entry point that the cluster does not know may have been either port.
+    /// Returns the ports that the router served. An entry point unknown to the cluster could have
+    /// been either HTTP or HTTPS.
     fn ports(&self) -> Ports {
         let is_secure = has_group(self.section, "tls") || self.listens_on(EntryPoint::Https);
         let is_plain = self.listens_on(EntryPoint::Http);
@@ -189,8 +190,8 @@ impl<'a> Router<'_, 'a> {
         given.filter(|priority| *priority != 0).unwrap_or(rule_bytes as i64)
     }
 
-    /// Why the router's TLS may ask for certificates of clients. That then holds for its whole
-    /// host.
+    /// Returns the reason why the router's TLS settings may require client certificates. Such a
+    /// requirement applies to the router's whole host.
     fn client_certificates(&self) -> Option<String> {
         let label = self.section.get("tls.options");
         let name = label.map_or("", |label| &label.value);
@@ -264,7 +265,8 @@ impl<'a> Router<'_, 'a> {
             None => own.get(name).map(|section| Definition { source: self.source, section }),
         };
         let chosen = chosen.filter(|found| found.source.id.is_some()).ok_or(NO_PORT.to_owned())?;
-        // Traefik pools the servers of one name, but only if all their other settings are the same.
+        // Traefik pools the servers of services with the same name, but only if all their other
+        // settings are equal.
         let shared = |section| content(section).filter(|(key, _)| !key.contains(".server."));
         if let Some(other) =
             all.iter().find(|other| !shared(other.section).eq(shared(chosen.section)))
@@ -282,7 +284,8 @@ impl<'a> Router<'_, 'a> {
         let opening = evaluated.as_ref().map_err(Refusal::clone);
         let opening = opening.and_then(|evaluated| self.opening(term, evaluated));
         let is_unguarded = |opening: &&Opening<'_>| {
-            // A task may believe a header only because the router overwrites it.
+            // Setting a request header counts as protection: a task may trust the header only
+            // because the router overwrites it.
             let mut request_headers = opening.options.request_headers.iter();
             !is_guarded(&opening.options)
                 && request_headers.all(|header| header.name == "x-forwarded-proto")
@@ -401,8 +404,8 @@ fn keep_to_what_was_open(scope: &Scope<'_>, source: &Definitions, claims: &mut [
         let host = claim.term.host.clone();
         claims.iter().filter(move |other| other.term.host == host)
     };
-    // Version 0.1.0 opened none of a service's routes if it could not honour one router that may
-    // have been a guard.
+    // Version 0.1.0 opened none of a service's routes if it could not translate a router that might
+    // have provided access control.
     let closed_all = claims.iter().any(|claim| {
         let is_twin = claim.ports != Ports::Secure
             && others(claim)

@@ -1,7 +1,7 @@
-//! Traefik's rules, as a list of alternatives.
+//! Parses a Traefik rule into a list of alternatives, any of which may match.
 //!
-//! *Invariant:* the alternatives together match every request that the rule matches. One that
-//! matches more than its part of the rule says so, and never opens a route.
+//! *Invariant:* the alternatives together match every request that the rule matches. An alternative
+//! that matches more than its part of the rule is marked as unsupported, and never opens a route.
 
 use ipnet::IpNet;
 use regex::{Regex, RegexBuilder};
@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 const DEPTH_MAX: usize = 8;
-/// The most tests of the host, and the most excluded blocks of clients, in one alternative.
+/// Maximum number of host tests, and of excluded client address ranges, in one alternative.
 const CONDITIONS_MAX: usize = 32;
 const UNSUPPORTED: &str =
     "a route matches only by one `Host`, one `Path` or `PathPrefix`, and `ClientIP`";
@@ -21,14 +21,14 @@ const UNSUPPORTED: &str =
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Term {
     pub(crate) host: Option<Host>,
-    /// What else a host must fulfil.
+    /// Further conditions that the host must satisfy.
     tests: Vec<HostTest>,
     pub(crate) region: Region,
     /// Why the alternative may match more than the rule does.
     pub(crate) unsupported: Option<&'static str>,
 }
 
-/// Some of the requests for a host.
+/// A subset of the requests for a host.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Region {
     /// A valid [`PathPrefix`], perhaps with a final slash. It may end within a segment.
@@ -41,8 +41,8 @@ pub(crate) struct Region {
 #[derive(Debug, Clone, PartialEq)]
 enum HostTest {
     IsNot(Host),
-    /// The text contains the host's name. It is a rule that can't be read, or a name that no route
-    /// can have.
+    /// Matches if this text contains the host name. The text is either a rule that can't be parsed
+    /// or a name that is invalid for a route.
     IsIn(Arc<str>),
     Matches(Arc<Pattern>),
 }
@@ -51,12 +51,13 @@ enum HostTest {
 #[derive(Debug)]
 struct Pattern {
     text: String,
-    /// The pattern as Traefik 3 and as Traefik 2 would read it. An invalid reading is left out.
+    /// The pattern compiled once with Traefik 3 syntax and once with Traefik 2 syntax. A variant
+    /// that is invalid is omitted.
     compiled: OnceLock<Vec<Regex>>,
 }
 
-/// The alternatives of a rule. A rule that can't be read gets a single alternative, for all paths
-/// of the hosts that it may name.
+/// Parses a rule into its alternatives. A rule that can't be parsed yields a single alternative,
+/// which matches all paths of any host that the rule may mention.
 pub(crate) fn terms(rule: &str) -> Vec<Term> {
     let mut parser = Parser { rest: rule };
     let parsed = parser.any(false, 0).filter(|_| parser.rest.trim().is_empty());
@@ -69,13 +70,13 @@ pub(crate) fn terms(rule: &str) -> Vec<Term> {
     })
 }
 
-/// An address or a block of addresses.
+/// Parses an IP address or a CIDR range.
 pub(crate) fn block(text: &str) -> Option<IpNet> {
     let block = text.parse().ok().or(text.parse::<IpAddr>().ok().map(IpNet::from));
     block.as_ref().map(IpNet::trunc)
 }
 
-/// Compiles an expression within the bound that proxies have.
+/// Compiles a regex with the same size limit that the proxies use.
 pub(crate) fn compile(regex: &str) -> Option<Regex> {
     RegexBuilder::new(regex).size_limit(RegexRedirect::COMPILED_BYTES_MAX).build().ok()
 }
@@ -148,8 +149,8 @@ impl Parser<'_> {
     }
 }
 
-/// What both lists match if `needs_both`, and otherwise what either does. `None`: too many
-/// alternatives.
+/// Combines two lists of alternatives with AND if `needs_both`, and with OR otherwise. Returns
+/// `None` if there would be too many alternatives.
 fn join(mut first: Vec<Term>, second: Vec<Term>, needs_both: bool) -> Option<Vec<Term>> {
     let count = if needs_both { first.len() * second.len() } else { first.len() + second.len() };
     if count > ROUTES_PER_SERVICE_MAX {
@@ -210,7 +211,7 @@ fn matcher(name: &str, value: &str, is_negated: bool) -> Option<Term> {
     Some(term)
 }
 
-/// The longest beginning of `path` that a route can have.
+/// Returns the longest prefix of `path` that is valid as a route's path.
 fn plain_start(path: &str) -> String {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-._~@+".contains(letter);
     let mut start = path.split(|letter| !is_plain(letter)).next().unwrap_or_default();
@@ -220,7 +221,7 @@ fn plain_start(path: &str) -> String {
     if start.is_empty() { "/" } else { start }.to_owned()
 }
 
-/// A text with which every match of the expression begins.
+/// Returns a literal prefix that every match of the regex starts with.
 fn literal_start(regex: &str) -> &str {
     let Some(rest) = regex.strip_prefix('^').filter(|_| !regex.contains('|')) else { return "" };
     let is_literal = |letter: char| letter.is_ascii_alphanumeric() || "/-_".contains(letter);
@@ -269,7 +270,8 @@ impl Term {
         both
     }
 
-    /// Whether the tests let `host` pass, or one of the names that it stands for.
+    /// Whether `host` passes the tests or, for a wildcard, whether a name that it covers may pass
+    /// them.
     pub(crate) fn may_match(&self, host: &Host) -> bool {
         let name = host.as_str();
         self.tests.iter().all(|test| match test {
@@ -306,8 +308,8 @@ impl PartialEq for Pattern {
     }
 }
 
-/// An expression for all that Traefik 2's `{name:regex}.example.com` may match. `None`: it is no
-/// such template.
+/// Converts a Traefik 2 host template, such as `{name:regex}.example.com`, to a regex for
+/// everything that it may match. Returns `None` if `text` is not such a template.
 fn from_template(text: &str) -> Option<String> {
     let (start, variables) = text.split_once('{')?;
     let (_, end) = variables.rsplit_once('}')?;
@@ -336,7 +338,7 @@ impl Region {
         other.clients.is_some_and(lacks)
     }
 
-    /// True only if every request of `other` is one of this region.
+    /// Returns true only if this region includes every request in `other`.
     pub(crate) fn contains(&self, other: &Self) -> bool {
         let has_clients = |own: IpNet| other.clients.is_some_and(|theirs| own.contains(&theirs));
         self.has_paths_of(other)
@@ -353,7 +355,7 @@ impl Region {
             && !other.lacks_clients_of(self)
     }
 
-    /// The smallest region around this one that a proxy of 0.1.0 can match.
+    /// Returns the smallest region that contains this one and that a 0.1.0 proxy can match.
     pub(crate) fn widened(&self) -> Self {
         Self { path: self.path.clone(), ..Self::default() }
     }

@@ -3,8 +3,8 @@
 
 use crate::section::Label;
 
-/// Each word is a key in lower case. A final `*` stands for any rest. After a colon comes the type
-/// of the value: `b` for a boolean, `n` for a number and `d` for a duration.
+/// Each word is a lowercase key. A trailing `*` matches any suffix. A letter after a colon gives
+/// the value's type: `b` for a boolean, `n` for a number and `d` for a duration.
 const GENERAL: &str =
     "docker.network docker.lbswarm:b docker.allownonrunning:b swarm.network swarm.lbswarm:b";
 

@@ -1,5 +1,5 @@
-//! The names that all services and files of a cluster define, and what a name in a router stands
-//! for.
+//! Collects the names defined by all services and files in a cluster, and resolves the names that
+//! routers refer to.
 
 use crate::section::{Label, Section, content};
 use crate::source::Definitions;
@@ -8,14 +8,15 @@ use shoal_model::route::RouteSpec;
 use shoal_model::route::traefik::{EntryPoint, TraefikSettings};
 use std::collections::BTreeMap;
 
-/// The usual names of entry points. One of another name may be one that the internet can't reach.
+/// The conventional entry point names. An entry point with any other name may be unreachable from
+/// the internet.
 const ENTRY_POINTS: [(&[&str], EntryPoint); 3] = [
     (&["web", "http", "insecure"], EntryPoint::Http),
     (&["websecure", "web-secure", "web-secured", "https", "secure"], EntryPoint::Https),
     (&["traefik"], EntryPoint::Private),
 ];
 
-/// All that decides which routes the labels make.
+/// All the input that determines which routes are generated from labels.
 #[derive(Debug)]
 pub struct Input<'a> {
     pub settings: &'a TraefikSettings,
@@ -24,7 +25,7 @@ pub struct Input<'a> {
     pub own_routes: Vec<OwnRoute<'a>>,
 }
 
-/// A route of a service's spec. It replaces the routers for the same host and path.
+/// A route defined directly in a service spec. It replaces any routers for the same host and path.
 #[derive(Debug, Clone, Copy)]
 pub struct OwnRoute<'a> {
     pub service_id: ServiceId,
@@ -44,12 +45,12 @@ pub(crate) enum RefusalKind {
     /// Traefik probably did not serve the router either.
     KeptBack,
     Unsupported,
-    /// The router does not fit with other routers, or with what other services define.
+    /// The router conflicts with other routers, or with definitions in other services.
     Conflict,
 }
 
 impl Refusal {
-    /// The label asks for something that a route can't do.
+    /// Creates a refusal for a label that requires something that routes don't support.
     pub(crate) fn of_label(label: &Label, why: impl std::fmt::Display) -> Self {
         label.says(why).into()
     }
@@ -76,8 +77,8 @@ pub(crate) struct Definition<'a> {
     pub(crate) section: &'a Section,
 }
 
-/// The definitions of each name. The names in files are apart from those in labels: the flag is set
-/// for them.
+/// The definitions of each name. Files and labels have separate namespaces: the key's flag is true
+/// for names from files.
 type Names<'a> = BTreeMap<(bool, &'a str), Vec<Definition<'a>>>;
 
 pub(crate) struct Scope<'a> {
@@ -125,7 +126,7 @@ impl<'a> Scope<'a> {
         all.iter().map(|found| found.source).find(|other| other.id != source.id)
     }
 
-    /// The one meaning of a middleware that the label `list` of `user` names.
+    /// Resolves a middleware name in the label `list` of `user` to a single definition.
     pub(crate) fn middleware(
         &self,
         user: &Definitions,
@@ -146,13 +147,14 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// The definitions of a service of Traefik that `user` names.
+    /// Returns the definitions of the Traefik service that `user` refers to as `name`.
     pub(crate) fn services(&self, user: &Definitions, name: &'a str) -> &[Definition<'a>] {
         definitions(&self.services, user, name)
     }
 
-    /// Chooses among the definitions of a name: the one in `user`, which refers to the name, or
-    /// else one of a service that Traefik is known to have read.
+    /// Chooses among several definitions of a name. Prefers the one in `user`, the source that
+    /// refers to the name, and otherwise one from a service whose labels Traefik is known to have
+    /// read.
     pub(crate) fn choose(
         &self,
         all: &[Definition<'a>],
@@ -171,7 +173,7 @@ impl<'a> Scope<'a> {
         }
     }
 
-    /// Whether the options of TLS with this name are known to ask for no certificate of the client.
+    /// Whether the TLS options with this name are known not to request a client certificate.
     pub(crate) fn is_open_tls(&self, user: &Definitions, name: &'a str) -> bool {
         let is_default = matches!(name, "" | "default" | "default@file");
         let all =
@@ -181,7 +183,8 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// A name without a provider is one of the provider that uses it.
+/// Looks up a name. A name without a provider suffix is resolved in the provider of the source that
+/// uses it.
 fn definitions<'n, 'a>(
     names: &'n Names<'a>,
     user: &Definitions,

@@ -1,8 +1,9 @@
-//! Traefik's settings, sorted by the router, service or middleware that they describe.
+//! Traefik's settings, grouped by the router, service or middleware that they describe.
 
 use std::collections::BTreeMap;
 
-/// The settings of one object, by the rest of their names in lower case.
+/// The settings of one router, service or middleware, keyed by the lowercase remainder of the label
+/// name.
 pub(crate) type Section = BTreeMap<String, Label>;
 
 /// One label or one key of a file, as the user wrote it.
@@ -13,12 +14,14 @@ pub(crate) struct Label {
 }
 
 impl Label {
-    /// A sentence about this label. It never has the value, which may be a password's hash.
+    /// Formats a message about this label. It never includes the value, which may be a password
+    /// hash.
     pub(crate) fn says(&self, text: impl std::fmt::Display) -> String {
         format!("`{}`: {text}", self.name)
     }
 
-    /// The items of a list. An empty item stays, since it is often a variable that was not set.
+    /// Splits the value into list items. Empty items are kept, since they often come from an unset
+    /// variable.
     pub(crate) fn items(&self) -> impl Iterator<Item = &str> {
         self.value.split(',').map(str::trim).filter(|_| !self.value.is_empty())
     }
@@ -59,7 +62,7 @@ pub(crate) fn content(section: &Section) -> impl Iterator<Item = (&str, &str)> {
     section.iter().map(|(key, label)| (key.as_str(), label.value.as_str()))
 }
 
-/// The bytes of a section's keys and values.
+/// Returns the total size of a section's keys and values, in bytes.
 pub(crate) fn bytes(section: &Section) -> usize {
     content(section).map(|(key, value)| key.len() + value.len()).sum()
 }

@@ -9,8 +9,8 @@ use shoal_model::route::traefik::{TraefikSettings, label_key};
 use shoal_model::{Labels, ServiceId, ServiceSpec};
 use std::collections::BTreeMap;
 
-/// Bytes of all of a service's labels for Traefik, and of all middlewares of a router. Each route
-/// may repeat most of them.
+/// Maximum total size of a service's Traefik labels, and of a router's middlewares. Most of these
+/// bytes may be repeated in every route.
 pub(crate) const LABELS_BYTES_MAX: usize = 16 << 10;
 
 /// The routers, services and middlewares of one service's labels, or of one file.
@@ -22,7 +22,7 @@ pub struct Definitions {
     pub(crate) id: Option<ServiceId>,
     /// The name of the stack that the service or config belongs to. Empty if there is none.
     pub(crate) stack: String,
-    /// The tasks are in the network `host` or `bridge`, where no proxy reaches them.
+    /// The tasks use the `host` or `bridge` network, where no proxy can reach them.
     pub(crate) is_out_of_reach: bool,
     pub(crate) is_too_large: bool,
     labels: Labels,
@@ -41,8 +41,8 @@ pub struct Definitions {
 }
 
 impl Definitions {
-    /// Reads the labels of a service and of its containers, of which those of the service win.
-    /// `None` if it has none for Traefik, or has switched them off.
+    /// Reads the labels of a service and of its containers. Service labels take precedence. Returns
+    /// `None` if there are no Traefik labels, or if they disable Traefik for the service.
     pub fn of_service(id: ServiceId, spec: &ServiceSpec) -> Option<Self> {
         if !spec.has_traefik_labels() {
             return None;
@@ -70,8 +70,8 @@ impl Definitions {
                 source.is_enabled |= label.boolean() == Some(true);
             }
             let mut path = Vec::from_iter(written.splitn(4, '.'));
-            // Within a service, Traefik takes names that differ in case for one, and keeps the
-            // first spelling.
+            // Within a service, Traefik treats names that differ only in case as the same, and
+            // keeps the first spelling.
             if let [_, kind, object, _] = &mut path[..] {
                 let place = (kind.to_ascii_lowercase(), object.to_ascii_lowercase());
                 *object = *spellings.entry(place).or_insert(*object);
@@ -111,7 +111,8 @@ impl Definitions {
             let rest = names.get(3..).unwrap_or_default().join(".");
             let mut path = Vec::from_iter(names.iter().take(3).map(String::as_str));
             path.push(&rest);
-            // A list of mappings repeats its keys. No such list is used here.
+            // A list of mappings yields the same key more than once. None of the settings used here
+            // is such a list.
             if !source.add(&path, &label) && names[1].eq_ignore_ascii_case("middlewares") {
                 return Err(FileError::Repeated { key: label.name });
             }
@@ -145,8 +146,8 @@ impl Definitions {
         self
     }
 
-    /// Why it is not known that Traefik served this service to the internet, and what to do about
-    /// it.
+    /// If it is uncertain that Traefik exposed this service to the internet, returns the reason and
+    /// a suggested fix.
     pub(crate) fn doubt(&self, settings: &TraefikSettings) -> Option<String> {
         self.id?;
         if !self.is_enabled && !settings.exposed_by_default {
@@ -182,8 +183,8 @@ fn is_of_http(label: &Label) -> bool {
     label.name.to_ascii_lowercase().starts_with("traefik.http.")
 }
 
-/// Whether `NAME`, `NAME=VALUE` or `PREFIX*` stands for the label. No prefix covers what may be a
-/// misspelt guard.
+/// Whether `pattern` (`NAME`, `NAME=VALUE` or `PREFIX*`) matches the label. A prefix never matches
+/// a label that could be a misspelt access control setting.
 fn covers(pattern: &str, label: &Label) -> bool {
     match (pattern.split_once('='), pattern.strip_suffix('*')) {
         (Some((name, value)), _) => label.name == name && label.value == value,

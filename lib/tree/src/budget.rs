@@ -1,29 +1,30 @@
-//! The bound on the work that a Dockerfile and its patterns may ask for.
+//! Limits the work that a Dockerfile and its patterns can cause.
 //!
-//! Bounds on single words multiply: by the words of an instruction, the instructions, the stages
-//! and the platforms. So everything whose cost the input decides draws on one budget, before it
-//! does the work.
+//! Limiting each word separately is not enough, because the cost multiplies by the number of words,
+//! instructions, stages and platforms. So every operation whose cost depends on the input charges
+//! one shared budget before it does the work.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio_util::sync::CancellationToken;
 
-/// A step is about the comparison of one character. All of them take about a second.
+/// Maximum steps in a budget. A step costs about one character comparison, and the whole budget
+/// takes about a second.
 pub(crate) const STEPS_MAX: usize = 1 << 27;
-/// Bytes that may be kept: values of variables, parsed patterns, and the settings of stages. They
-/// are never given back.
+/// Maximum bytes retained for variable values, parsed patterns and stage settings. They are never
+/// refunded to the budget.
 const BYTES_MAX: usize = 64 << 20;
-/// Steps that are free for each file that is matched against patterns. Ordinary patterns need a few
-/// thousand, so a context may have any number of files.
+/// Steps that each file may use for pattern matching without charging the budget. Ordinary patterns
+/// need a few thousand, so a build context can have any number of files.
 const STEPS_PER_FILE: usize = 1 << 20;
-/// Bytes that one step copies.
+/// Number of copied bytes that count as one step.
 const BYTES_PER_STEP: usize = 8;
-/// The cost of an entry of a list or map on top of its texts.
+/// The overhead of a list or map entry, in addition to its strings.
 pub const ENTRY_BYTES: usize = 32;
 
-/// Steps and bytes that one build may still use. Clones share them. The default is a full budget
-/// that nobody cancels.
+/// The steps and bytes that one build may still use. Clones share them. The default is a full
+/// budget that can't be cancelled.
 #[derive(Debug, Clone, Default)]
 pub struct Budget(Arc<Spent>);
 
@@ -34,7 +35,7 @@ struct Spent {
     cancel: CancellationToken,
 }
 
-/// Why the work must end. Every later use of the budget fails too.
+/// Why the work must stop. Every later use of the budget fails too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BudgetError {
     #[error(

@@ -26,15 +26,15 @@ pub struct Comparison {
     pub old: Root,
     /// The upper directory of an overlay on `old`. Without one, all of the new tree is searched.
     pub upper: Option<PathBuf>,
-    /// Mounts the new tree. With `upper` that is needed only where overlayfs left content in a
-    /// lower layer.
+    /// Mounts the new tree. If `upper` is set, this is needed only where overlayfs left content in
+    /// a lower layer.
     pub new: Box<dyn Fn() -> io::Result<Root> + Send>,
     /// Absolute paths that the runtime creates for its own use. They don't count as changes while
     /// they are empty.
     pub stubs: Vec<PathBuf>,
 }
 
-/// Gets each change with the new file, parents first.
+/// A callback that receives each change and the new file, parent directories first.
 type Report<'a> = dyn FnMut(&[u8], Change, Option<&Node>) -> io::Result<()> + 'a;
 
 impl Comparison {
@@ -46,8 +46,8 @@ impl Comparison {
             None => search.in_new_tree(b"")?,
         };
         search.directory(b"", &top, Some(&self.old.top()?), self.upper.is_none())?;
-        // A container's directory is renamed before its files are removed. If it is still there,
-        // none was missed.
+        // A container's directory is renamed before its files are removed. So if the directory
+        // still exists, no file was missed because of a concurrent removal.
         if self.upper.as_deref().is_none_or(Path::exists) {
             Ok(())
         } else {
@@ -55,7 +55,7 @@ impl Comparison {
         }
     }
 
-    /// The changes as the entries of a layer.
+    /// Sends the changes to `sink` as layer entries.
     pub fn pack_layer(&self, sink: &mut Sink<'_>) -> io::Result<()> {
         let mut packer = Packer::new(sink);
         self.changes(&mut |path, _, node| {
@@ -71,8 +71,8 @@ impl Comparison {
         })
     }
 
-    /// All entries of the new tree. A running container's upper directory must not be mounted a
-    /// second time, so the two are merged here.
+    /// Sends all entries of the new tree to `sink`. A running container's upper directory must not
+    /// be mounted a second time, so it is merged with the lower layers here.
     pub fn pack_whole(&self, sink: &mut Sink<'_>) -> io::Result<()> {
         let mut packer = Packer::new(sink);
         let mut directories = BTreeSet::new();
@@ -99,12 +99,13 @@ struct Search<'a> {
     of: &'a Comparison,
     new: Option<Root>,
     report: &'a mut Report<'a>,
-    /// Directories on the way that are reported only if something below them is.
+    /// Ancestor directories that are reported only if something below them is reported.
     waiting: Vec<(Vec<u8>, Change, Node)>,
 }
 
 impl Search<'_> {
-    /// `whole`: names that `new` lacks are deleted.
+    /// Compares one directory. If `whole` is set, names that are missing from `new` count as
+    /// deleted.
     fn directory(
         &mut self,
         dir: &[u8],
@@ -140,8 +141,8 @@ impl Search<'_> {
         if new.is_dir() || new.is_file() {
             let file = new.open()?;
             whole |= get_xattr(&file, OPAQUE_XATTR)?.is_some_and(|value| value == b"y");
-            // Kernels with these features rename directories and change owners without copying
-            // content.
+            // With `redirect_dir` or `metacopy`, overlayfs renames directories and changes owners
+            // without copying the content to the upper directory.
             let mark: &[u8] = if new.is_dir() {
                 b"trusted.overlay.redirect"
             } else {

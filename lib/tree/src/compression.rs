@@ -1,4 +1,4 @@
-//! Recognises and undoes the compression of an archive.
+//! Detects an archive's compression and decompresses it.
 
 use super::filter::Filter;
 use flate2::bufread::GzDecoder;
@@ -7,16 +7,16 @@ use std::io::{self, BufRead, Cursor, Read};
 /// The largest zstd window that is accepted, as a power of two: 128 MiB, the format's own
 /// recommendation.
 const ZSTD_WINDOW_LOG_MAX: u32 = 27;
-/// How many bytes at the start of a stream tell its compression.
+/// Number of leading bytes needed to detect a stream's compression.
 pub const MAGIC_BYTES: u64 = 6;
-/// The most bytes that are decompressed only to reach a checksum. A few bytes can expand without
-/// end.
+/// Maximum bytes decompressed just to reach the checksum. A small input can expand almost without
+/// limit.
 const REST_BYTES_MAX: u64 = 1 << 30;
 
-/// The content of an archive in any compression that Docker knows.
+/// Returns a reader that decompresses an archive in any format that Docker supports.
 ///
-/// The checksum comes last, so the content is known to be sound only once it was read to its end:
-/// see [`read_rest`].
+/// The checksum comes last, so the content is only verified once it has been read to the end: see
+/// [`read_rest`].
 pub fn decompressed<'a>(mut source: impl BufRead + 'a) -> io::Result<Box<dyn Read + 'a>> {
     let magic = magic(&mut source)?;
     let compression = Compression::of(&magic);
@@ -39,12 +39,13 @@ pub fn read_rest(content: &mut dyn Read) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads on for [`REST_BYTES_MAX`], and tells whether the content has ended.
+/// Discards up to [`REST_BYTES_MAX`] further bytes, and returns whether the content ended within
+/// that limit.
 pub(crate) fn reaches_end(content: &mut dyn Read) -> io::Result<bool> {
     Ok(io::copy(&mut content.take(REST_BYTES_MAX + 1), &mut io::sink())? <= REST_BYTES_MAX)
 }
 
-/// Takes the bytes by which [`Compression::of`] decides.
+/// Reads the leading bytes that [`Compression::of`] needs.
 pub fn magic(source: &mut dyn Read) -> io::Result<Vec<u8>> {
     let mut magic = Vec::new();
     source.take(MAGIC_BYTES).read_to_end(&mut magic).map(|_| magic)
@@ -62,7 +63,7 @@ pub enum Compression {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the data is compressed with {program}")]
 pub struct ForeignCompression {
-    /// The name of the compression, and of the program that undoes it.
+    /// The name of the compression format, which is also the program that decompresses it.
     pub program: &'static str,
 }
 

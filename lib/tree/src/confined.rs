@@ -14,13 +14,15 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::rc::Rc;
 
-/// Maximum bytes of directory paths that wait for their times: 24 MiB.
+/// Maximum total size of the directory paths kept in memory so that their timestamps can be set
+/// later: 24 MiB.
 pub(crate) const DIRECTORY_PATHS_BYTES_MAX: usize = 24 << 20;
 
 /// A directory tree that is being written.
 pub(crate) struct Confined {
     root: Root,
-    /// The directory of the last entry: archives list a directory's files in a row.
+    /// The cached parent directory of the last entry. Archives list a directory's files
+    /// consecutively.
     last: Option<(Vec<u8>, Rc<OwnedFd>)>,
     /// Directories that the archive used without listing them before.
     implicit: BTreeSet<Vec<u8>>,
@@ -38,7 +40,8 @@ impl Confined {
         })
     }
 
-    /// Opens a directory; a symbolic link on the way stays inside, one at the end is refused.
+    /// Opens a directory. Symbolic links in the parent components are resolved inside the tree, and
+    /// a link as the last component is rejected.
     pub(crate) fn open_dir(&self, path: &[u8]) -> io::Result<OwnedFd> {
         self.open_at(path, OFlag::O_RDONLY | OFlag::O_NOFOLLOW)
     }
@@ -47,7 +50,7 @@ impl Confined {
         self.root.open_inside(path_of(path), flags | OFlag::O_DIRECTORY, Mode::empty())
     }
 
-    /// The directory `path`, made with its parents if it is not there.
+    /// Opens the directory `path`, creating it and its parents if they are missing.
     pub(crate) fn parent(&mut self, path: &[u8]) -> io::Result<Rc<OwnedFd>> {
         if let Some((last, fd)) = &self.last
             && last == path
@@ -120,7 +123,7 @@ impl Confined {
         self.last = None;
     }
 
-    /// A directory that the archive lists after all is not implicit.
+    /// Removes a directory from the implicit set, because the archive has listed it explicitly.
     pub(crate) fn listed(&mut self, path: &[u8]) {
         self.implicit.remove(path);
     }
@@ -144,7 +147,8 @@ pub(crate) fn is_type(meta: &FileStat, kind: SFlag) -> bool {
     meta.st_mode & SFlag::S_IFMT.bits() == kind.bits()
 }
 
-/// Overlayfs' mark of a removed name: a character device with number 0/0.
+/// Whether the file is an overlayfs whiteout, which marks a deleted name: a character device with
+/// number 0/0.
 pub(crate) fn is_whiteout(meta: &FileStat) -> bool {
     is_type(meta, SFlag::S_IFCHR) && meta.st_rdev == 0
 }

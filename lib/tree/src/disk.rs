@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Bytes read from a file at a time.
 pub const READ_BYTES: usize = 256 << 10;
-/// A large file that will be kept goes to the disk in pieces of this size.
+/// A large file that will be kept is written back to disk in chunks of this size.
 pub const WRITE_BACK_BYTES: u64 = 4 << 20;
 
-/// What a file takes besides its content.
+/// The disk space that a file uses in addition to its content.
 pub const ENTRY_BYTES: u64 = 4 << 10;
 /// A [`Pace`] checks for free disk space each time it has counted this many bytes. Smaller jobs
 /// never check.
@@ -22,20 +22,22 @@ pub type SpaceCheck = Box<dyn Fn(BorrowedFd<'_>) -> bool + Send + Sync>;
 
 static SPACE_CHECK: OnceLock<SpaceCheck> = OnceLock::new();
 
-/// From now on, every [`Pace`] of this process asks `check`. Only the first call counts.
+/// Installs `check` as the free space check for every [`Pace`] in this process. Only the first call
+/// has an effect.
 pub fn check_space_with(check: SpaceCheck) {
     SPACE_CHECK.get_or_init(|| check);
 }
 
-/// Counts the writes of one bulk job, such as a layer, so that it ends before the disk is full.
+/// Counts the writes of one bulk job, such as unpacking a layer, so that the job fails before the
+/// disk is full.
 #[derive(Debug, Default)]
 pub struct Pace(AtomicU64);
 
 impl Pace {
-    /// Comes before `bytes` are written to `file` or into that directory. Blocks.
+    /// Call this before writing `bytes` to `file`, or into it if it is a directory. Blocks.
     ///
     /// # Errors
-    /// `ENOSPC`, if the rest of the disk is kept for others.
+    /// `ENOSPC`, if the remaining disk space is reserved for other uses.
     pub fn admit(&self, file: &impl AsFd, bytes: u64) -> io::Result<()> {
         let before = self.0.fetch_add(bytes, Ordering::Relaxed);
         let is_due = before % PACE_BYTES + bytes >= PACE_BYTES;
@@ -46,7 +48,7 @@ impl Pace {
     }
 }
 
-/// A file that is written at a [`Pace`].
+/// A file whose writes are counted and checked by a [`Pace`].
 #[derive(Debug)]
 pub struct PacedFile(pub std::fs::File, pub Pace);
 
@@ -66,8 +68,8 @@ pub fn is_disk_full(err: &io::Error) -> bool {
     matches!(err.raw_os_error(), Some(libc::ENOSPC | libc::EDQUOT))
 }
 
-/// Lets the disk work on a file now, so that a later sync has less to wait for. That sync also
-/// reports any failure.
+/// Starts writing the file back to disk, so that a later sync has less to wait for. Any failure is
+/// reported by that sync.
 #[cfg(target_os = "linux")]
 pub fn start_write_back(file: &std::fs::File) {
     use std::os::fd::AsRawFd as _;

@@ -41,8 +41,8 @@ pub struct Extractor<'a> {
     base: &'a Path,
     clash: Clash,
     pace: Pace,
-    /// The directories above the last entry, with their times. Filling a directory changes its
-    /// time.
+    /// The parent directories of the last entry, with the timestamps to set on them. That is
+    /// deferred, because adding a file changes a directory's timestamp.
     unfinished: Vec<(PathBuf, (i64, u32))>,
 }
 
@@ -78,7 +78,7 @@ impl<'a> Extractor<'a> {
         Ok(())
     }
 
-    /// Gives the last directories their times.
+    /// Sets the timestamps of the remaining directories.
     pub fn finish(mut self) -> io::Result<()> {
         self.leave(Path::new(""))
     }
@@ -93,14 +93,16 @@ impl<'a> Extractor<'a> {
         Ok(())
     }
 
-    /// The directory in the root and the file name; `None` for the base itself.
+    /// Splits `path` into its parent directory within the root and its file name. Returns `None`
+    /// for the base itself.
     fn locate(&self, path: &[u8]) -> Option<(PathBuf, Vec<u8>)> {
         let path = normal(path_of(path));
         let dir = self.base.join(path.parent()?.strip_prefix("/").ok()?);
         Some((dir, path.file_name()?.as_bytes().to_vec()))
     }
 
-    /// Removes what is in the way of an entry. `false`: a link stands in for the entry.
+    /// Removes any existing file that conflicts with an entry. Returns `false` if an existing link
+    /// to a directory is kept instead of the entry.
     fn clear_way(&self, parent: &Node, name: &[u8], path: &Path, is_dir: bool) -> io::Result<bool> {
         let Some(there) = parent.child(name)? else { return Ok(true) };
         let refuse =
@@ -135,7 +137,7 @@ impl<'a> Extractor<'a> {
             Kind::File => {
                 let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_CLOEXEC;
                 let file = openat(&parent.fd, name, flags, Mode::S_IRUSR | Mode::S_IWUSR)?;
-                // A set-group-ID directory has passed on its own group.
+                // The new file may have inherited its group from a set-group-ID directory.
                 set_owner(&file, entry)?;
                 let file = std::fs::File::from(file);
                 return write_file(data, &file, entry, &self.pace).map(drop).map_err(
@@ -188,7 +190,7 @@ fn copy_as(from: &Node, root: &Root, name: &[u8]) -> io::Result<()> {
     extractor.finish()
 }
 
-/// Gives one directory of the host the owner, mode, time and extended attributes of another.
+/// Copies the owner, mode, timestamp and extended attributes from one host directory to another.
 pub fn copy_attributes(from: &Path, to: &Path) -> io::Result<()> {
     set_metadata(&Root::open(to)?.top()?, &Root::open(from)?.top()?.entry(b"")?.0)
 }

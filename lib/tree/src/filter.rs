@@ -1,5 +1,5 @@
-//! xz and bzip2, undone by the host's programs, as in Docker. No layer is ever stored in these
-//! formats.
+//! Decompresses xz and bzip2 by running the host's programs, as Docker does. No layer is ever
+//! stored in these formats.
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -26,7 +26,8 @@ impl<R: BufRead> Filter<R> {
     pub(crate) fn start(program: &'static str, source: R) -> io::Result<Self> {
         let mut command = Command::new(program);
         command.arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        // The environment is cleared, because every process of the program's user could read it.
+        // The environment is cleared, because any process that runs as the decompressor's user
+        // could read it.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         #[cfg(target_os = "linux")]
         // SAFETY: the closure only makes a system call.
@@ -53,7 +54,7 @@ impl<R: BufRead> Filter<R> {
         Ok(filter)
     }
 
-    /// Returns when there is output, or no more input.
+    /// Writes input to the program until it has output ready or the input ends.
     fn feed(&mut self) -> io::Result<()> {
         while let Some(input) = &mut self.input {
             let mut ends = [

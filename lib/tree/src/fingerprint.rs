@@ -1,5 +1,5 @@
-//! Short hashes, by which two machines find out whether they have the same content. They show a
-//! mistake, and are too short to stop a forger.
+//! Short hashes that let two machines check whether they have the same content. They detect
+//! accidental differences, but are too short to resist forgery.
 
 use crate::pack::{TreeNode, kind_of};
 use crate::tarball::Kind;

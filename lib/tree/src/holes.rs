@@ -6,10 +6,11 @@ use nix::unistd::{Whence, lseek};
 use std::fs::File;
 use std::io;
 
-/// Smaller holes are packed as zeros: they depend on the file system, and not every reader knows
-/// sparse entries.
+/// Minimum size of a hole that is preserved. Smaller holes are packed as zeros, because they depend
+/// on the file system and not every tar reader supports sparse entries.
 const HOLE_BYTES_MIN: i64 = 64 << 20;
-/// Pieces of a sparse file that are packed. The last one takes in all further holes.
+/// Maximum number of data ranges packed for a sparse file. The last range includes all remaining
+/// holes.
 const PIECES_MAX: usize = 65_536;
 
 /// The parts of a file that are packed, or `None` for all of it.
@@ -27,7 +28,7 @@ fn pieces(file: &File, size: i64) -> io::Result<Vec<(u64, u64)>> {
             Err(Errno::ENXIO) => break,
             start => start?.min(size - 1),
         };
-        // The writer adds one piece to mark the end.
+        // The tar writer adds one more range to mark the end of the file.
         let is_last = pieces.len() + 2 == PIECES_MAX;
         end = if is_last {
             check_filling(file, size - start)?;

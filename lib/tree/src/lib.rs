@@ -5,8 +5,8 @@
 //! [`Extractor`]). [`mirror`] makes one tree equal to another that is still in use, on this machine
 //! or over a stream. Everything here blocks.
 //!
-//! Only Linux has [`Root`] and all that writes trees. The client, which also runs on macOS, reads
-//! the user's files through [`local`], on both systems.
+//! [`Root`] and all code that writes trees exist only on Linux. The client, which also runs on
+//! macOS, reads the user's files through [`local`] on both systems.
 //!
 //! # Invariants
 //!

@@ -1,9 +1,9 @@
 //! Reads the user's own trees, such as a build's context, with calls that Linux and macOS both
 //! have.
 //!
-//! The content is untrusted, so no path and no link leaves the [`Root`]. But each name is looked up
-//! twice, and a process that changes the tree meanwhile could have a device opened. A server
-//! therefore never uses this module.
+//! The content is untrusted, so no path or link can escape the [`Root`]. However, each name is
+//! looked up twice, so a process that changes the tree in between could trick this code into
+//! opening a device. A server therefore never uses this module.
 
 use super::names::join;
 use super::pack::{TreeNode, Visit, entry_of, kind_of, one_deeper};
@@ -23,8 +23,8 @@ use std::sync::Arc;
 /// Linux's limit for the links in one path.
 const LINKS_MAX: u32 = 40;
 
-/// An open directory that no path leaves: `..`, absolute names and symbolic links all end inside
-/// it.
+/// An open directory that no path can escape: `..`, absolute paths and symbolic links all resolve
+/// inside it.
 #[derive(Debug)]
 pub struct Root(Arc<OwnedFd>);
 
@@ -50,7 +50,8 @@ impl Root {
         unless_missing(self.resolve(path, true))
     }
 
-    /// The start of a regular file; `None` if `path` leads to anything else.
+    /// Reads up to `bytes_max` bytes of a regular file. Returns `None` if `path` resolves to
+    /// anything else.
     pub fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
         let Some(node) = self.follow(path)?.filter(Node::is_file) else { return Ok(None) };
         let mut bytes = Vec::new();
@@ -58,7 +59,8 @@ impl Root {
         Ok(Some(bytes))
     }
 
-    /// Gives the kernel one plain name at a time, so it never follows a link or `..` itself.
+    /// Resolves `path` one plain component at a time, so that the kernel never follows a link or
+    /// `..` itself.
     fn resolve(&self, path: &Path, follows_last: bool) -> io::Result<Node> {
         let mut entered: Vec<Arc<OwnedFd>> = Vec::new();
         let mut ahead: Vec<_> = path.iter().rev().map(OsStr::to_owned).collect();
@@ -166,8 +168,8 @@ impl TreeNode for Node {
         let harmless = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_NOCTTY | OFlag::O_CLOEXEC;
         let file = openat(self.dir(), &self.name, OFlag::O_RDONLY | harmless, Mode::empty())?;
         let now = fstat(&file)?;
-        // An editor that saves a file replaces it, and the size that was found would cut the new
-        // one short.
+        // Editors replace a file when they save it. Using the size from the earlier lookup would
+        // truncate the new file.
         let is_same = kind_of(&now) == self.kind()
             && (self.is_dir()
                 || now.st_ino == self.stat.st_ino

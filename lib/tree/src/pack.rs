@@ -1,4 +1,4 @@
-//! Turns the files of a tree into entries, in whichever way they were found.
+//! Converts the files of a tree into archive entries, regardless of how the tree is traversed.
 
 use super::tarball::{Entry, Kind, Sink};
 use nix::errno::Errno;
@@ -10,29 +10,31 @@ use std::os::unix::fs::FileExt as _;
 
 /// Maximum depth of nested directories. Deeper ones are refused.
 const DEPTH_MAX: usize = 256;
-/// Memory for the paths that one operation remembers.
+/// Memory limit for the paths that one operation keeps.
 const KEPT_PATHS_BYTES_MAX: usize = 256 << 20;
 const BUFFER_BYTES: u64 = 128 << 10;
 
-/// Gets each file with its path below the start, and says whether to enter it.
+/// A callback that receives each file with its path relative to the start of the walk, and returns
+/// whether to descend into it.
 pub(crate) type Visit<'a, N> = dyn FnMut(&[u8], &N) -> io::Result<bool> + 'a;
 
 /// A file of any kind, in a container's tree or in the user's own.
 pub trait TreeNode: Sized {
-    /// The metadata from when it was found. Those of a symbolic link are the link's own.
+    /// Returns the metadata read when the file was looked up. For a symbolic link, it describes the
+    /// link itself.
     fn stat(&self) -> &FileStat;
     /// Opens a regular file or a directory for reading, and refuses all else.
     fn open(&self) -> io::Result<File>;
     /// The content of a symbolic link.
     fn link_target(&self) -> io::Result<Vec<u8>>;
-    /// The same file once more.
+    /// Returns another handle to the same file.
     fn try_clone(&self) -> io::Result<Self>;
     /// Visits this file, with an empty path, and then everything below it in the order of names. No
     /// link is followed.
     fn walk(&self, visit: &mut Visit<'_, Self>) -> io::Result<()>;
 }
 
-/// The depth of the files in a directory.
+/// Returns the depth of the files inside a directory at `depth`.
 pub(crate) fn one_deeper(depth: usize) -> io::Result<usize> {
     if depth == DEPTH_MAX {
         return Err(io::Error::other("directories are nested too deeply"));
@@ -68,8 +70,9 @@ pub(crate) fn entry_of(node: &impl TreeNode, path: &[u8]) -> io::Result<(Entry, 
         Kind::File => {
             let file = node.open()?;
             entry.size = stat.st_size.cast_unsigned();
-            // The attributes of macOS mean nothing in a container. And a file that is compressed
-            // there, or is still in the cloud, has few blocks without having holes.
+            // macOS extended attributes are meaningless in a container. Holes are not detected
+            // either: on macOS, a file that is compressed or is still in cloud storage has few
+            // blocks without being sparse.
             #[cfg(target_os = "linux")]
             {
                 entry.xattrs = super::xattr::portable(&file)?;
@@ -93,8 +96,8 @@ pub(crate) fn entry_of(node: &impl TreeNode, path: &[u8]) -> io::Result<(Entry, 
     Ok((entry, None))
 }
 
-/// Bounds the paths that are kept in memory. An empty file deep in a container has a path of 64
-/// KiB.
+/// Limits the memory used for stored paths. Even an empty file can have a 64 KiB path if it is
+/// nested deeply in a container.
 #[derive(Default)]
 pub struct PathBudget(usize);
 
@@ -110,7 +113,8 @@ impl PathBudget {
     }
 }
 
-/// Turns files into entries. A file that comes again under another name becomes a hard link.
+/// Converts files into archive entries. A file that is seen again under another name becomes a hard
+/// link.
 pub struct Packer<'a> {
     sink: &'a mut Sink<'a>,
     /// The path under which each hard-linked file was first packed, by device and inode.
@@ -157,10 +161,11 @@ impl<'a> Packer<'a> {
     }
 }
 
-/// Exactly the announced bytes of a file, even if it grows or shrinks meanwhile.
+/// A reader that yields exactly the number of bytes declared for a file, even if the file grows or
+/// shrinks meanwhile.
 struct Data {
     file: File,
-    /// Unread pieces, the next one last.
+    /// The unread ranges in reverse order, so the next one is at the end.
     left: Vec<(u64, u64)>,
 }
 

@@ -1,5 +1,5 @@
-//! Wildcards, and the rules of `.dockerignore`. Matching never backtracks: it takes at most the
-//! length of the pattern times that of the text, and draws on a [`Budget`] for that.
+//! Wildcards and `.dockerignore` rules. Matching never backtracks: its cost is at most the pattern
+//! length times the text length, and is charged to a [`Budget`].
 
 use super::names::{normal, path_of};
 use super::pack::TreeNode;
@@ -20,7 +20,7 @@ pub struct Glob(Vec<Part>);
 enum Part {
     /// This character.
     Literal(char),
-    /// One character that is in one of the ranges, or in none.
+    /// One character that is in one of the ranges or, if `negated`, in none of them.
     One { ranges: Vec<(char, char)>, negated: bool },
     /// Any text without a slash.
     Name,
@@ -100,7 +100,8 @@ impl Glob {
         self.ends(&text.chars().rev().collect::<String>(), meter)
     }
 
-    /// The longest of the first matches that are not empty. Not for paths.
+    /// Finds the leftmost non-empty match, and the longest one at that position. Not for path
+    /// patterns.
     pub fn find(
         &self,
         text: &str,
@@ -108,7 +109,8 @@ impl Glob {
     ) -> Result<Option<Range<usize>>, BudgetError> {
         let head = self.0.split(|part| matches!(part, Part::Anything)).next().unwrap_or_default();
         for (start, _) in text.char_indices() {
-            // Once the part before the first star matches, that star covers every later start too.
+            // Once the part before the first star matches, later start positions need not be tried:
+            // the star covers them too.
             if !ends(head, &text[start..], meter)?.is_empty() {
                 let end = self.ends(&text[start..], meter)?.pop().filter(|end| *end > 0);
                 return Ok(end.map(|end| start..start + end));
@@ -119,7 +121,7 @@ impl Glob {
 }
 
 impl Part {
-    /// Whether it is a part for a single character that admits `c`.
+    /// Whether this is a single-character part that matches `c`.
     fn admits(&self, c: char) -> bool {
         match self {
             Self::Literal(own) => *own == c,
@@ -156,7 +158,8 @@ fn ends(parts: &[Part], text: &str, meter: &mut Meter<'_>) -> Result<Vec<usize>,
     Ok(ends)
 }
 
-/// Where a star can end if it begins at one of `starts`, which ascend.
+/// Returns the positions at which a star's match can end, if it begins at one of `starts` (in
+/// ascending order).
 fn after_star(star: &Part, text: &str, starts: &[usize]) -> Vec<usize> {
     let mut starts = starts.iter().copied().peekable();
     let Some(first) = starts.next() else { return Vec::new() };
@@ -243,7 +246,8 @@ impl IgnoreRules {
         self.decide(path, &mut self.budget.meter_for_file()?)
     }
 
-    /// Whether a relative path that a Dockerfile names is excluded with all that may be below it.
+    /// Whether a relative path in a Dockerfile is excluded, together with everything that may be
+    /// below it.
     pub fn excludes_wholly(&self, path: &[u8]) -> Result<bool, BudgetError> {
         self.budget.spend(self.rules.len())?;
         Ok(self.decide(path, &mut self.budget.meter())? && !self.may_include_below(path))
@@ -261,7 +265,8 @@ impl IgnoreRules {
         Ok(false)
     }
 
-    /// Visits `top`, what is not excluded below it, and the directories on the way there.
+    /// Visits `top`, every file below it that is not excluded, and the parent directories of those
+    /// files.
     pub fn walk<N: TreeNode>(&self, top: &N, visit: &mut Visit<'_, N>) -> io::Result<()> {
         let mut excluded_above: Vec<(Vec<u8>, N)> = Vec::new();
         top.walk(&mut |path, node| {

@@ -16,8 +16,8 @@ pub const LAYER_BYTES_MAX: u64 = 512 << 30;
 
 /// Passes each entry to `sink`. A bad archive is reported as [`io::ErrorKind::InvalidData`].
 ///
-/// A compressed archive is read to its checksum. If that is wrong, `sink` has already got the
-/// damaged entries.
+/// A compressed archive is read through to its checksum. If the checksum is wrong, `sink` has
+/// already received the damaged entries.
 pub fn read_archive(source: &mut dyn BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
     let (is_compressed, mut source) = peek(source)?;
     let mut tar = open(&mut source)?;
@@ -46,8 +46,8 @@ pub fn read_archive(source: &mut dyn BufRead, sink: &mut Sink<'_>) -> io::Result
     Ok(())
 }
 
-/// Checks a whole file that [`is_archive`] has turned down: damage to its first bytes may be the
-/// reason.
+/// Checks the whole of a file that [`is_archive`] rejected, since it may have been rejected because
+/// its first bytes are corrupt.
 ///
 /// # Errors
 /// The file is compressed, and its first GiB of content can't be read or has a wrong checksum.
@@ -59,7 +59,8 @@ pub fn check_compressed(source: &mut dyn BufRead) -> io::Result<()> {
     Ok(())
 }
 
-/// Tells whether the stream is compressed, and gives all of it back.
+/// Returns whether the stream is compressed, and a reader for the entire stream, including the
+/// bytes just examined.
 fn peek(mut source: impl BufRead) -> io::Result<(bool, impl BufRead)> {
     let magic = magic(&mut source)?;
     let is_compressed = Compression::of(&magic) != Ok(Compression::None);
@@ -73,7 +74,7 @@ fn damaged(err: io::Error) -> io::Error {
 /// Whether `source` starts with an entry that [`read_archive`] can read.
 ///
 /// # Errors
-/// When the program for its compression is missing.
+/// The decompression program for its format is not installed.
 pub fn is_archive(source: &mut dyn BufRead) -> io::Result<bool> {
     match open(source) {
         Err(err) if err.kind() == io::ErrorKind::Unsupported => Err(err),

@@ -16,8 +16,8 @@ const LEVELS_MAX: u32 = 32;
 
 /// Removes a file, or a directory and its content. A missing path is not an error.
 ///
-/// Stack and descriptors are bounded: anything deeper than `LEVELS_MAX` is moved up first. A mount
-/// point is never entered: it ends the removal with `EBUSY`.
+/// Stack and file descriptor use is bounded: a directory nested deeper than `LEVELS_MAX` is first
+/// moved up to the top. A mount point is never entered, and makes the removal fail with `EBUSY`.
 ///
 /// # Errors
 /// When a system call fails; part of the content may already be gone.
@@ -46,8 +46,8 @@ fn remove_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes an empty directory, and opens one with content. The kernel reports a mount point before
-/// it looks inside.
+/// Removes the directory if it is empty, and otherwise opens it. The kernel reports a mount point
+/// before it checks for emptiness.
 fn remove_or_open<P: NixPath + ?Sized>(
     parent: BorrowedFd<'_>,
     name: &P,
@@ -63,12 +63,12 @@ fn remove_or_open<P: NixPath + ?Sized>(
 
 struct Tree {
     top: OwnedFd,
-    /// Directories that were moved up to `top` so far; they are numbered.
+    /// The number of directories moved up to `top` so far, which is used to name them.
     moved: u64,
 }
 
 impl Tree {
-    /// Removes what is in `dir`, which may have `levels` below it.
+    /// Removes the contents of `dir`, descending at most `levels` further levels.
     fn clear(&mut self, dir: &OwnedFd, levels: u32) -> Result<(), Errno> {
         let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         let mut entries = Dir::openat(dir, ".", flags, Mode::empty())?;

@@ -1,4 +1,5 @@
-//! A directory that no path leaves: `..`, absolute names and symbolic links all end inside it.
+//! A directory that no path can escape: `..`, absolute paths and symbolic links all resolve inside
+//! it.
 
 use super::names::normal;
 use super::walk::Node;
@@ -10,7 +11,7 @@ use std::io::{self, Read as _};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
-/// Most missing components and dangling links in a path that is created.
+/// Maximum number of missing components and dangling links when creating a path.
 const CREATE_STEPS_MAX: u32 = 512;
 /// The kernel's own limit for the links in one path.
 const LINKS_MAX: u32 = 40;
@@ -53,7 +54,8 @@ impl Root {
         }
     }
 
-    /// The start of a regular file; `None` if `path` leads to anything else.
+    /// Reads up to `bytes_max` bytes of a regular file. Returns `None` if `path` resolves to
+    /// anything else.
     pub fn read(&self, path: &Path, bytes_max: u64) -> io::Result<Option<Vec<u8>>> {
         let Some(node) = self.follow(path)?.filter(Node::is_file) else { return Ok(None) };
         let mut bytes = Vec::new();
@@ -69,8 +71,8 @@ impl Root {
             .map_or(Ok(()), |parent| super::remove::remove_tree(&parent.by_descriptor().join(name)))
     }
 
-    /// The absolute name of `path` without links. It is only a name: the tree may have changed
-    /// since.
+    /// Returns the absolute form of `path` with all links resolved. The result may be stale, since
+    /// the tree can change at any time.
     pub fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
         let mut real = PathBuf::from("/");
         let mut links = 0;
@@ -89,7 +91,7 @@ impl Root {
         Ok(real)
     }
 
-    /// Opens a path inside; links stay inside.
+    /// Opens a path inside the root. Links are resolved inside the root too.
     pub fn open_inside(&self, path: &Path, flags: OFlag, mode: Mode) -> io::Result<OwnedFd> {
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         let how = OpenHow::new()
@@ -107,7 +109,7 @@ impl Root {
     }
 
     /// Opens a path with `O_PATH`. If it is missing, it is created with its parents, as a directory
-    /// or an empty file. A dangling link gets its target, inside the root.
+    /// or an empty file. For a dangling link, the target is created inside the root.
     pub fn open_or_create(&self, path: &Path, is_dir: bool) -> io::Result<OwnedFd> {
         self.create_missing(path, is_dir, &mut 0)
     }

@@ -1,11 +1,12 @@
 //! Reads the headers of a tar stream: ustar, GNU and PAX, long names, sparse files, extended
 //! attributes.
 //!
-//! The `tar` crate parses the header block; the loop around it is here because a hostile archive
-//! must meet a bound before it meets the allocator. Nothing in this module touches the file system.
+//! The `tar` crate parses the header block. The loop around it is implemented here, so that sizes
+//! from a hostile archive are checked against a limit before any memory is allocated. Nothing in
+//! this module touches the file system.
 //!
-//! Programs that write archives for Docker were tested with Go's `archive/tar`. This reader must
-//! take whatever that one takes, within the bounds below, and find the same files in it.
+//! Programs that write archives for Docker were tested with Go's `archive/tar`. Within the limits
+//! below, this reader must accept every archive that Go accepts, and find the same files in it.
 
 use std::io::{self, BufRead};
 use std::ops::Range;
@@ -15,12 +16,12 @@ use tar::{GnuExtSparseHeader, Header};
 pub(crate) const PATH_BYTES_MAX: usize = 4095;
 /// Maximum bytes of one PAX header, attributes included, or of one GNU header with a long name.
 pub(crate) const PAX_BYTES_MAX: u64 = 1 << 20;
-/// Maximum number of pieces of one sparse file. Go reads maps of up to 1 MiB, and no more pieces
-/// fit into those.
+/// Maximum number of data ranges in one sparse file. Go reads sparse maps of up to 1 MiB, which
+/// can't hold more ranges than this.
 const SPARSE_PIECES_MAX: usize = 1 << 18;
 
-/// The largest major or minor number that a header holds in octal digits. Those of Linux are
-/// smaller.
+/// The largest major or minor device number that fits in a header's octal digits. Linux device
+/// numbers are smaller.
 const DEVICE_NUMBER_MAX: u32 = 0o7_777_777;
 
 const BLOCK: usize = 512;
@@ -51,7 +52,7 @@ pub enum TarError {
         entry: u64,
         field: &'static str,
     },
-    /// A header field is over its bound.
+    /// A header field exceeds its limit.
     #[error("the header of entry {entry} has a {field} over the limit of {limit}")]
     TooLarge {
         /// Which entry, counted from zero.
@@ -127,7 +128,7 @@ impl Entry {
     }
 }
 
-/// Takes entries, each with its [stored bytes](Entry::stored_bytes).
+/// A callback that receives each entry with its [stored bytes](Entry::stored_bytes).
 pub type Sink<'a> = dyn FnMut(Entry, &mut dyn BufRead) -> io::Result<()> + 'a;
 
 /// Values from meta entries that apply to the next real entry.
@@ -139,7 +140,8 @@ struct Pending {
 }
 
 impl Pending {
-    /// The last record with this key. An empty one leaves the header's own field in force.
+    /// Returns the last PAX record with this key. An empty record does not override the header's
+    /// own field.
     fn pax(&self, key: &str) -> Option<&[u8]> {
         let found = self.pax.iter().rev().find(|(k, _)| k == key.as_bytes());
         found.map(|(_, value)| value.as_slice()).filter(|value| !value.is_empty())
@@ -183,7 +185,8 @@ impl<R: BufRead> TarReader<R> {
         Self { source, remaining: 0, padding: 0, entry: 0 }
     }
 
-    /// The stream behind the entries; after the last one the rest of the archive is still in it.
+    /// Returns the underlying stream. After the last entry, it still contains the rest of the
+    /// archive.
     pub fn source(&mut self) -> &mut R {
         &mut self.source
     }
@@ -248,7 +251,7 @@ impl<R: BufRead> TarReader<R> {
         let written = block[CHECKSUM].to_vec();
         block[CHECKSUM].fill(b' ');
         let unsigned: i64 = block.iter().map(|byte| i64::from(*byte)).sum();
-        // Sun's tar, and programs that imitate it, add the bytes as signed numbers.
+        // Sun's tar, and programs that imitate it, compute the checksum over signed bytes.
         let signed: i64 = block.iter().map(|byte| i64::from(byte.cast_signed())).sum();
         let written = signed_number(&written).ok_or_else(|| self.malformed("checksum"))?;
         if written != unsigned && written != signed {
@@ -307,7 +310,8 @@ impl<R: BufRead> TarReader<R> {
         // `nobody`.
         let uid = number("uid", &old.uid)? as u32;
         let gid = number("gid", &old.gid)? as u32;
-        // A directory that has the type of a file may also have data, which is skipped.
+        // A directory stored with the type flag of a regular file may also have data, which is
+        // skipped.
         let stored = if kind == Kind::File || type_byte == b'0' {
             u64::try_from(number("size", &old.size)?).map_err(|_| self.malformed("size"))?
         } else {
@@ -380,8 +384,8 @@ impl<R: BufRead> TarReader<R> {
         Ok(match type_byte {
             // Before ustar a directory was a file whose name ends in a slash.
             0 | b'0' if path.ends_with(b"/") => Kind::Directory,
-            // If such a file were written again, it would be a directory, and its data would be
-            // read as further entries.
+            // If such an entry were written to another archive, the trailing slash would make it a
+            // directory, and its data would be parsed as further entries.
             b'7' | b'S' if path.ends_with(b"/") => return Err(self.malformed("path")),
             0 | b'0' | b'7' | b'S' => Kind::File,
             b'1' => Kind::HardLink,
@@ -581,8 +585,8 @@ fn header_path(block: &[u8; BLOCK]) -> Vec<u8> {
     let field = &block[PREFIX];
     let is_time = |time: &[u8]| time[0] == 0 || signed_number(time).is_some();
     let prefix = match &block[MAGIC] {
-        // GNU keeps two times in the place of the prefix, but Go before 1.8 wrote a prefix all the
-        // same.
+        // GNU tar stores two timestamps where the prefix would be, but Go before 1.8 wrote a prefix
+        // there anyway.
         GNU_MAGIC if field[..24].chunks(12).all(is_time) || !until_nul(field).is_ascii() => &[],
         GNU_MAGIC => field,
         magic if !magic.starts_with(b"ustar\0") => &[],
@@ -605,7 +609,8 @@ fn decimal(text: &[u8]) -> Option<u64> {
     u64::try_from(signed_decimal(text)?).ok()
 }
 
-/// An octal field, blank meaning zero, or GNU's big-endian two's complement behind a set high bit.
+/// Parses a numeric field: either octal, where blank means zero, or GNU's big-endian two's
+/// complement, which is marked by the high bit.
 fn signed_number(field: &[u8]) -> Option<i64> {
     let (first, rest) = field.split_first()?;
     if first & 0x80 != 0 {
@@ -624,7 +629,8 @@ fn signed_number(field: &[u8]) -> Option<i64> {
     i64::from_str_radix(text, 8).ok()
 }
 
-/// `seconds[.fraction]`, possibly negative, as seconds and nanoseconds that count upwards.
+/// Parses `seconds[.fraction]`, which may be negative, into seconds and a non-negative number of
+/// nanoseconds to add.
 fn pax_time(text: &[u8]) -> Option<(i64, u32)> {
     let text = std::str::from_utf8(text).ok()?;
     let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));

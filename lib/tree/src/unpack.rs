@@ -1,8 +1,8 @@
 //! Writes the entries of a layer's tar into a directory, in overlayfs' form.
 //!
-//! The archive is hostile until proved otherwise: every path is confined (see `confined`), every
-//! count has a bound. Whiteouts become character devices 0/0, opaque directories get overlayfs'
-//! mark.
+//! The archive is untrusted: every path is confined to the directory (see `confined`), and every
+//! count is limited. Whiteouts become character devices 0/0, and opaque directories get the
+//! overlayfs opaque attribute.
 
 use super::read::{LAYER_BYTES_MAX, LAYER_ENTRIES_MAX, LAYER_FILE_BYTES_MAX};
 use crate::confined::{self, Confined, DIRECTORY_PATHS_BYTES_MAX, is_type, is_whiteout};
@@ -23,7 +23,8 @@ use std::path::{Path, PathBuf};
 
 /// Maximum number of hard links from one layer into those below.
 const LOWER_LINKS_MAX: usize = 4096;
-/// Smaller files wait for the layer's sync, which writes many of them in one request.
+/// Minimum file size for starting write-back early. Smaller files wait for the layer's sync, which
+/// writes many of them in one request.
 const WRITE_BACK_BYTES_MIN: u64 = 128 << 10;
 
 /// Limits for one layer. The defaults are the constants of this module.
@@ -68,7 +69,7 @@ pub enum UnpackError {
         what: &'static str,
         limit: u64,
     },
-    /// A file is over its bound.
+    /// A file exceeds the size limit.
     #[error("entry `{path}` has {size} bytes, more than the limit of {limit}")]
     FileTooLarge { path: String, size: u64, limit: u64 },
     /// The disk is full.
@@ -103,7 +104,8 @@ pub struct Unpacked {
     /// Directories that the archive used without listing them: their owner and mode come from the
     /// layer below.
     pub implicit: Vec<Vec<u8>>,
-    /// Hard links, with their targets, that only a lower layer can satisfy.
+    /// Hard links whose targets are not in this layer and must be found in a lower one, as pairs of
+    /// path and target.
     pub lower_links: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -141,13 +143,14 @@ pub fn unpack(
     Ok(unpacker.done)
 }
 
-/// A directory, and the time that it gets at the end.
+/// A directory, and the timestamp to set on it at the end.
 type DirectoryTime = (Box<[u8]>, (i64, u32));
 
 struct Unpacker {
     tree: Confined,
     pace: Pace,
-    /// Filling a directory changes its time, so that directories get theirs at the end.
+    /// Directory timestamps are set at the end, because adding files to a directory changes its
+    /// timestamp.
     directories: Vec<DirectoryTime>,
     directory_bytes: usize,
     done: Unpacked,
@@ -217,7 +220,8 @@ impl Unpacker {
         Ok(())
     }
 
-    /// Runs `make`; if the name is taken, whatever has it goes first: the later entry wins.
+    /// Runs `make`. If the name already exists, the existing file is removed first, so the later
+    /// entry wins.
     fn replace<T>(
         &mut self,
         dir: &OwnedFd,
@@ -325,7 +329,7 @@ impl Unpacker {
             self.done.opaque_root |= parent.is_empty();
             return set_xattr(&dir, OPAQUE_XATTR, b"y").map_err(fail);
         }
-        // Bookkeeping of aufs, which Docker leaves out as well.
+        // This is aufs metadata, which Docker skips as well.
         if hidden.starts_with(b".wh.") {
             return Ok(());
         }
@@ -336,7 +340,7 @@ impl Unpacker {
         let mode = Mode::from_bits_truncate(0o600);
         match mknodat(&*dir, hidden, SFlag::S_IFCHR, mode, 0) {
             Ok(()) => Ok(()),
-            // A whiteout hides what is below this layer, never what the layer itself brings.
+            // A whiteout hides only files in lower layers, never files in its own layer.
             Err(Errno::EEXIST) => match open_dir_at(&dir, hidden) {
                 Ok(own) => set_xattr(&own, OPAQUE_XATTR, b"y").map_err(fail),
                 Err(err) if matches!(err.raw_os_error(), Some(libc::ENOTDIR | libc::ELOOP)) => {
@@ -353,7 +357,7 @@ impl Unpacker {
             let time = timespec(*mtime);
             let set = self.tree.open_dir(path).and_then(|dir| Ok(futimens(dir, &time, &time)?));
             match set {
-                // A later entry took the directory away.
+                // A later entry removed or replaced the directory.
                 Err(err)
                     if matches!(
                         err.raw_os_error(),
@@ -377,7 +381,8 @@ fn open_dir_at(dir: &OwnedFd, name: &[u8]) -> io::Result<OwnedFd> {
     Ok(openat(dir, name, flags, Mode::empty())?)
 }
 
-/// Copies the data of the current entry and sets everything else; returns the bytes of content.
+/// Copies the current entry's data and sets the file's metadata. Returns the number of content
+/// bytes.
 pub(crate) fn write_file(
     tar: &mut dyn BufRead,
     mut file: &File,

@@ -13,7 +13,7 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
-/// A file of any kind, held without opening it.
+/// A handle to a file of any kind, which does not open the file for I/O.
 #[derive(Debug)]
 pub struct Node {
     pub fd: OwnedFd,
@@ -41,13 +41,13 @@ impl Node {
         self.kind() == Some(Kind::File)
     }
 
-    /// The name by which the kernel finds exactly this file.
+    /// Returns a path that refers to exactly this file through its descriptor.
     pub(crate) fn by_descriptor(&self) -> PathBuf {
         format!("/proc/self/fd/{}", self.fd.as_raw_fd()).into()
     }
 
-    /// Opens a regular file or a directory for reading. A pipe might never answer, and a device
-    /// would be the host's.
+    /// Opens a regular file or a directory for reading. Other kinds are rejected: a pipe might
+    /// block forever, and a device node would give access to the host's device.
     pub fn open(&self) -> io::Result<File> {
         if !self.is_file() && !self.is_dir() {
             return Err(Errno::EINVAL.into());

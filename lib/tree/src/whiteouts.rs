@@ -1,5 +1,5 @@
-//! Fits an unpacked layer to those below: adds its hard links to them, and removes the whiteouts
-//! that overlayfs would show.
+//! Adapts an unpacked layer to its lower layers: creates its hard links to their files, and removes
+//! the whiteouts that overlayfs would leave visible.
 //!
 //! Overlayfs filters whiteouts only in directories that it merges from several layers. In any other
 //! directory they are listed but cannot be opened, so `ls`, `tar` and `rm -r` fail there.
@@ -78,7 +78,7 @@ fn is_opaque(dir: &File) -> io::Result<bool> {
     Ok(get_xattr(dir, OPAQUE_XATTR)?.is_some())
 }
 
-/// Makes `path` in `tree` another name of the file that the `lower` layers show at `target`.
+/// Creates `path` in `tree` as a hard link to the file visible at `target` in the `lower` layers.
 pub fn link_to_lower(tree: &Path, lower: &[PathBuf], path: &[u8], target: &[u8]) -> io::Result<()> {
     let (own_dir, own_name) = split_last(path);
     let (dir, name) = split_last(target);
@@ -106,8 +106,8 @@ pub fn link_to_lower(tree: &Path, lower: &[PathBuf], path: &[u8], target: &[u8])
     Err(io::Error::other(UnpackError::LinkTarget { path, target }))
 }
 
-/// The directory `path` in `tree`, if every component on the way is a directory and no link. One
-/// call of the kernel's walks the path: it may have two thousand components.
+/// Opens the directory `path` in `tree`, provided that every component is a directory and not a
+/// link. A single system call resolves the path, since it may have two thousand components.
 pub fn plain_directory(tree: &Path, path: &Path) -> io::Result<fs::File> {
     let tree = fs::File::open(tree)?;
     let how = OpenHow::new()

@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufWriter, Read as _, Write};
 use tar::EntryType;
 use tokio::sync::mpsc;
 
-/// Pieces of an archive that wait for its reader.
+/// Maximum number of archive chunks buffered for the reader.
 const PIECES_MAX: usize = 8;
 const PIECE_BYTES: usize = 128 << 10;
 

@@ -6,17 +6,17 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd as _};
 
-/// The mark that hides a directory's lower layers.
+/// The attribute that marks a directory as opaque, hiding its content in lower layers.
 pub(crate) const OPAQUE_XATTR: &[u8] = b"trusted.overlay.opaque";
 
-/// File capabilities and `user.` attributes travel with a file. Any other, overlayfs' own marks
-/// above all, would let an archive act on the host.
+/// Whether an attribute is copied with its file. Only file capabilities and `user.` attributes are.
+/// Any other, especially those of overlayfs, would let an archive affect the host.
 fn is_portable(name: &[u8]) -> bool {
     name == b"security.capability"
         || (name.starts_with(b"user.") && !name.starts_with(b"user.overlay."))
 }
 
-/// The attributes that travel with a file, sorted by name.
+/// Returns the attributes that are copied with a file, sorted by name.
 pub(crate) fn portable(file: &dyn AsFd) -> io::Result<Pairs> {
     let fd = file.as_fd().as_raw_fd();
     // SAFETY: the buffer has the length passed to the kernel.
@@ -59,7 +59,8 @@ pub(crate) fn set_xattr(file: &dyn AsFd, name: &[u8], value: &[u8]) -> io::Resul
     Ok(())
 }
 
-/// Tries a small buffer, then one of the kernel's maximum.
+/// Runs `call` with a small buffer, and if that is too small, with one of the kernel's maximum
+/// size.
 pub(crate) fn fetch(call: &dyn Fn(&mut [u8]) -> isize) -> io::Result<Option<Vec<u8>>> {
     for size in [256, 64 << 10] {
         let mut bytes = vec![0; size];

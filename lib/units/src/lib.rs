@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-/// Reads Go's spans: `1h30m`, `1.5s`, `200ms`.
+/// Parses a duration in Go's syntax: `1h30m`, `1.5s`, `200ms`.
 pub fn parse_go_duration(text: &str) -> Option<Duration> {
     let mut rest = text;
     let mut total = 0f64;
@@ -58,7 +58,7 @@ pub fn parse_size(text: &str) -> Option<u64> {
     (bytes < i64::MAX as f64).then_some(bytes as u64)
 }
 
-/// Docker's wording of a span of time: `About a minute`, `3 hours`.
+/// Formats a duration as Docker does: `About a minute`, `3 hours`.
 pub fn human_duration(span: Duration) -> String {
     let seconds = span.as_secs();
     let minutes = seconds / 60;

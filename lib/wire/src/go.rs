@@ -15,10 +15,10 @@ use std::fmt;
 
 /// Most unknown fields that are reported for one document.
 const UNKNOWN_MAX: usize = 32;
-/// Most characters of a path, which comes from the sender.
+/// Maximum characters in a reported field path, since the sender controls its length.
 const PATH_CHARS_MAX: usize = 200;
 
-/// A value, and what was left of its document.
+/// A decoded value, and the document's unknown fields.
 #[derive(Debug)]
 pub struct Decoded<T> {
     pub value: T,
@@ -68,7 +68,8 @@ pub fn non_empty<T: Default + PartialEq>(value: T) -> Option<T> {
     (!is_default(&value)).then_some(value)
 }
 
-/// For `deserialize_with`: a list of words, or one text, which Docker reads as a list of one.
+/// For `deserialize_with`: accepts a list of strings, or a single string, which Docker treats as a
+/// one-element list.
 pub(crate) fn command<'de, D: de::Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<String>>, D::Error> {
@@ -97,7 +98,8 @@ impl de::Error for DecodeError {
     }
 }
 
-/// The way from the root of the document to a value. It becomes text only for a message.
+/// The path from the document root to a value. It is formatted as text only when a message needs
+/// it.
 enum Path<'a> {
     Root,
     Field(&'a Path<'a>, &'a str),
@@ -133,8 +135,8 @@ impl Position<'_> {
         seed.deserialize(reader).map_err(|err| locate(err, path))
     }
 
-    /// The fields of `object` that are among `names` and not null, under those names. The others
-    /// are reported.
+    /// Returns the non-null fields of `object` that match one of `names`, spelled as in `names`.
+    /// Unknown fields are reported.
     fn known_fields(self, mut object: Map<String, Value>, names: &[&str]) -> Map<String, Value> {
         object.retain(|_, value| !value.is_null());
         let others: Vec<_> =
@@ -302,7 +304,7 @@ impl<'de> de::Deserializer<'de> for Reader<'_> {
     }
 }
 
-/// The variant that `text` spells, or else `text`.
+/// Returns the variant name that matches `text`, or `text` itself if none does.
 fn variant_named<'a>(text: &'a str, variants: &[&'a str]) -> &'a str {
     let wanted = text.replace('_', "-");
     let found = variants.iter().find(|name| name.replace('_', "-").eq_ignore_ascii_case(&wanted));

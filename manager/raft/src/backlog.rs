@@ -1,7 +1,8 @@
-//! Tracks whether large entries are on their way to other members.
+//! Tracks whether large entries are being sent to other members.
 //!
-//! On a narrow link they make every answer late, which must not be taken for a lost quorum. So the
-//! leader waits longer meanwhile. Nothing here counts as an answer, or extends a lease.
+//! On a slow link, large entries delay every response, which must not be mistaken for a lost
+//! quorum. So the leader uses longer timeouts while they are in transit. A transfer never counts as
+//! a response, and never extends a lease.
 
 use parking_lot::Mutex;
 use shoal_transport::limits::travel_time;
@@ -9,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How much later than usual an answer may come while there is a backlog.
+/// The extra time allowed for a response while there is a backlog.
 const DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// The time from the arrival of a large entry until heartbeats are on time again.
@@ -30,7 +31,8 @@ struct Transfers {
 pub(crate) struct Transfer(Backlog);
 
 impl Backlog {
-    /// Notes that `bytes` are now on their way to one member. `None` if they are too few to matter.
+    /// Records the start of a transfer of `bytes` to one member. Returns `None` if it is too small
+    /// to matter.
     pub(crate) fn begin(&self, bytes: usize) -> Option<Transfer> {
         (!travel_time(bytes).is_zero()).then(|| {
             self.0.lock().under_way += 1;
@@ -43,7 +45,7 @@ impl Backlog {
         transfers.under_way == 0 && transfers.last_arrival.is_none_or(|at| at.elapsed() >= RECOVERY)
     }
 
-    /// The time to add to each wait for an answer.
+    /// Returns the time to add to each response timeout.
     pub(crate) fn delay(&self) -> Duration {
         if self.is_empty() { Duration::ZERO } else { DELAY_MAX }
     }

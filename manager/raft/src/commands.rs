@@ -1,5 +1,5 @@
-//! The commands of one entry, in one piece of memory: however many there are, the log, the messages
-//! to other members and the disk handle one thing.
+//! Stores the commands of one entry in a single buffer. The log, the messages to other members and
+//! the disk then handle one object, however many commands there are.
 
 use bytes::Bytes;
 use serde::de::{DeserializeSeed, SeqAccess, Visitor};
@@ -17,7 +17,7 @@ pub(crate) struct Commands {
 }
 
 impl Commands {
-    /// Copies commands into one piece.
+    /// Copies commands into a single buffer.
     pub(crate) fn gather<'a>(commands: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
         let mut gathered = CommandBuffer {
             bytes: Vec::with_capacity(commands.clone().map(<[u8]>::len).sum()),
@@ -83,7 +83,7 @@ impl CommandBuffer {
 /// The commands are serialised as a sequence of byte strings.
 impl Serialize for Commands {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        /// A byte string; a slice would be a sequence of numbers.
+        /// Serialises as a byte string. A plain slice would be serialised as a sequence of numbers.
         struct ByteString<'a>(&'a [u8]);
 
         impl Serialize for ByteString<'_> {

@@ -1,6 +1,6 @@
-//! Logs one line when a manager stops answering and one when it is back. Raft retries many times a
-//! second, so single failures are not logged. Also remembers what each member has acknowledged, to
-//! notice a log that goes back.
+//! Logs one line when a manager stops responding and one when it recovers. Raft retries many times
+//! a second, so single failures are not logged. Also records what each member has acknowledged, to
+//! detect a member that has lost log entries.
 
 use super::backlog::Backlog;
 use super::freshness::Freshness;
@@ -13,13 +13,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a manager must be silent before that is logged.
+/// How long a manager must be unresponsive before that is logged.
 const LOST_AFTER: Duration = Duration::from_secs(1);
 
-/// A long message counts as arriving for this long after each of its packets.
+/// After each packet of a long message, the message counts as still in transit for this long.
 const ARRIVING_FOR: Duration = Duration::from_millis(400);
 
-/// The members that have not answered since they were last called.
+/// The members that have not responded since the last request to them.
 #[derive(Clone, Default)]
 pub(crate) struct Contacts {
     silent: Arc<Mutex<BTreeMap<RaftNodeId, Silence>>>,
@@ -49,8 +49,8 @@ struct Silence {
 }
 
 impl Contacts {
-    /// Attempts are tracked instead of failures, so that the silence counts from the first call
-    /// without an answer.
+    /// Records that a request is being sent. Attempts are tracked instead of failures, so that a
+    /// member counts as unresponsive from the first unanswered request.
     pub(crate) fn calling(&self, id: RaftNodeId, peer: &ManagerPeer) {
         let mut silent = self.lock();
         let silence = silent.entry(id).or_insert_with(|| Silence {
@@ -86,7 +86,8 @@ impl Contacts {
         }
     }
 
-    /// Whether a member that `lacks` an entry had acknowledged it before the question was `sent`.
+    /// Whether a member that reports that it `lacks` an entry had acknowledged that entry before
+    /// the request was `sent`.
     pub(crate) fn has_forgotten(
         &self,
         id: RaftNodeId,
@@ -98,7 +99,8 @@ impl Contacts {
         all.get(&id).is_some_and(|it| it.vote == vote && it.index >= lacks.index && it.at < sent)
     }
 
-    /// A follower calls no one. Its leader reports on the other members from now on.
+    /// Records that this member is following `leader`. A follower sends no requests, so reporting
+    /// unreachable members is left to the leader.
     pub(crate) fn follow(&self, leader: RaftNodeId) {
         self.answered(leader);
         self.lock().clear();
@@ -109,8 +111,8 @@ impl Contacts {
         *self.part_arrived_at.lock() = Some(Instant::now());
     }
 
-    /// Whether a long message of the leader is arriving. That shows it to be alive, even if its
-    /// heartbeats are queued behind the message's packets.
+    /// Whether a long message from the leader is being received. That shows that the leader is
+    /// alive, even if its heartbeats are queued behind the message's packets.
     pub(crate) fn is_leader_sending(&self) -> bool {
         self.part_arrived_at.lock().is_some_and(|at| at.elapsed() < ARRIVING_FOR)
     }

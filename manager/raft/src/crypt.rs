@@ -1,10 +1,10 @@
 //! Encryption of everything that Raft stores: AES-256-GCM, one derived key per file, a counter as
 //! nonce.
 //!
-//! The master key lies beside the node key. A file's own key is HKDF-SHA-256 of the master key and
-//! a random salt in the file's head, so that a nonce can't repeat under one key as long as a file
-//! is only ever written forward by the process that made it, which is how the log and the snapshots
-//! work.
+//! The master key is stored next to the node key. Each file's key is derived with HKDF-SHA-256 from
+//! the master key and a random salt in the file's header. A nonce therefore can't repeat under one
+//! key, provided that a file is only appended to, and only by the process that created it. The log
+//! and the snapshots are both written that way.
 
 use super::disk::Disk;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -27,8 +27,8 @@ const KEY_FORMAT: u8 = 1;
 /// Second byte of the key file: the key itself follows. Other numbers are for keys that are wrapped
 /// by another one.
 const KEY_PLAIN: u8 = 0;
-/// Bytes of the key file. It has no checksum, so any later format must be longer, or it is taken
-/// for damage.
+/// Size of the key file. The file has no checksum, so any future format must be longer, or it would
+/// be mistaken for a corrupt file.
 const KEY_FILE_BYTES: usize = 2 + KEY_BYTES;
 
 /// Why a key could not be loaded or created.
@@ -51,7 +51,7 @@ pub enum KeyError {
         path: PathBuf,
         reason: String,
     },
-    /// The file has lost the key.
+    /// The file is corrupt, so the key is lost.
     #[error("the Raft key `{path}` is damaged: {reason}")]
     Damaged { path: PathBuf, reason: String },
     /// There is no key file.
@@ -63,7 +63,8 @@ pub enum KeyError {
 }
 
 impl KeyError {
-    /// Whether the key is lost, as opposed to unreadable for now or for this binary.
+    /// Whether the key is lost, as opposed to temporarily unreadable or in a format that this
+    /// binary doesn't support.
     pub const fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Missing { .. })
     }
@@ -74,7 +75,7 @@ impl KeyError {
 pub struct RaftKey(Redacted<[u8; KEY_BYTES]>);
 
 impl RaftKey {
-    /// A key made of given bytes; simulation takes them from its seed.
+    /// Creates a key from the given bytes. The simulation derives them from its seed.
     pub const fn from_bytes(bytes: [u8; KEY_BYTES]) -> Self {
         Self(Redacted(bytes))
     }
@@ -143,7 +144,7 @@ impl RaftKey {
         &self.0.0
     }
 
-    /// A fingerprint of the key, safe to store in the open.
+    /// Returns a fingerprint of the key, which is safe to store unencrypted.
     pub(crate) fn id(&self) -> [u8; KEY_ID_BYTES] {
         self.derive(b"", b"shoal raft key id")
     }
@@ -175,11 +176,11 @@ impl RaftKey {
     }
 }
 
-/// Seals and opens the parts of one file, numbered from zero.
+/// Encrypts and decrypts the parts of one file, which are numbered from zero.
 pub(crate) struct FileKey(LessSafeKey);
 
 impl FileKey {
-    /// Seals `buffer[start..]` in place and appends the tag.
+    /// Encrypts `buffer[start..]` in place and appends the authentication tag.
     pub(crate) fn seal(&self, number: u64, aad: &[u8], buffer: &mut Vec<u8>, start: usize) {
         let sealed =
             self.0.seal_in_place_separate_tag(nonce(number), Aad::from(aad), &mut buffer[start..]);
@@ -191,7 +192,7 @@ impl FileKey {
         buffer.extend_from_slice(tag.as_ref());
     }
 
-    /// Opens a sealed part; `None` if it fails authentication.
+    /// Decrypts one part. Returns `None` if it fails authentication.
     pub(crate) fn open<'b>(
         &self,
         number: u64,
@@ -208,8 +209,8 @@ fn nonce(number: u64) -> Nonce {
     Nonce::assume_unique_for_key(bytes)
 }
 
-/// Fresh random bytes for a salt. They never influence behaviour, so that simulation may draw them
-/// too.
+/// Returns fresh random bytes for a salt. They never influence behaviour, so the simulation can use
+/// them and remain deterministic.
 pub(crate) fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     SystemRandom::new()
@@ -250,9 +251,9 @@ pub fn without_crc(bytes: &[u8]) -> Option<&[u8]> {
     (crc32c(content) == u32::from_le_bytes(*crc)).then_some(content)
 }
 
-/// Whether a file's head, which ends in its checksum, is that of a newer format. `known` are the
-/// bytes behind the magic that name today's format. If the checksum matches with those in place,
-/// the disk has changed them.
+/// Whether a file header, which ends in its checksum, belongs to a newer format. `known` are the
+/// bytes after the magic number that identify the current format. If the checksum matches once
+/// `known` is substituted, those bytes were corrupted on disk and the format is not newer.
 pub(crate) fn is_newer_head(head: &[u8], known: [u8; 2]) -> bool {
     head[8..10] != known && without_crc(&[&head[..8], &known, &head[10..]].concat()).is_none()
 }

@@ -1,7 +1,7 @@
 //! The disk abstraction: every byte that Raft stores goes through [`Disk`].
 //!
-//! Production uses [`RealDisk`]. The simulation brings one of its own, in memory, that fails and
-//! forgets by seed; its code is not in this crate.
+//! Production uses [`RealDisk`]. The simulation, which is outside this crate, has an in-memory disk
+//! that injects failures and data loss according to a seed.
 
 use shoal_atomic_file::{Durability, state};
 use std::fs::{File, OpenOptions};
@@ -21,8 +21,9 @@ pub trait Disk: Send + Sync + 'static {
     /// Any error from the file system.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes (or replaces) a file, mode 0600, of `zero_bytes` written zeros, not just a hole: a
-    /// later write then changes no metadata, and its sync is one write to the device.
+    /// Creates or replaces a file, mode 0600, and writes `zero_bytes` zeros to it instead of
+    /// leaving a hole. A later write then changes no metadata, so syncing it takes a single write
+    /// to the device.
     ///
     /// # Errors
     /// Any error from the file system, above all when it is full.
@@ -74,8 +75,8 @@ pub trait Disk: Send + Sync + 'static {
         self.sync_dir(directory)
     }
 
-    /// Like [`Self::replace`], for a small file whose format has no checksum. A real disk keeps one
-    /// beside it, and a copy.
+    /// Like [`Self::replace`], for a small file whose format has no checksum. The real disk stores
+    /// a checksum and a copy next to the file.
     ///
     /// # Errors
     /// Any error from the file system.
@@ -83,8 +84,8 @@ pub trait Disk: Send + Sync + 'static {
         self.replace(path, bytes)
     }
 
-    /// Reads a file of [`Self::write_small`], and repairs it if it can. One that is beyond repair
-    /// reads as empty.
+    /// Reads a file written by [`Self::write_small`], and repairs it if possible. A file that can't
+    /// be repaired reads as empty.
     ///
     /// # Errors
     /// Any error from the file system.
@@ -92,7 +93,8 @@ pub trait Disk: Send + Sync + 'static {
         read_all(&*self.open(path)?)
     }
 
-    /// How long one sync takes in simulated time; a real disk takes real time, and answers zero.
+    /// How long one sync takes in simulated time. A real disk returns zero, since its syncs take
+    /// real time.
     fn simulated_sync_time(&self) -> Duration {
         Duration::ZERO
     }
@@ -112,7 +114,7 @@ pub trait DiskFile: Send {
     /// Any error from the device.
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes everything written durable. After an error nothing is known about any of it.
+    /// Makes all previous writes durable. After an error, the state of all those writes is unknown.
     ///
     /// # Errors
     /// Any error from the device.

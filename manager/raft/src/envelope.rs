@@ -1,4 +1,4 @@
-//! Bytes that are sealed as a whole with an operator's key: a locked manager's keys, a backup.
+//! Encrypts a whole blob with an operator's key. Used for a locked manager's keys and for backups.
 //!
 //! ```text
 //! magic 8 | format 1 | salt 32 | key id 16 | sealed bytes
@@ -10,11 +10,11 @@ use shoal_model::cluster::UnlockKey;
 const FORMAT: u8 = 1;
 const PURPOSE: &[u8] = b"shoal envelope";
 
-/// A kind of sealed file, named by its first bytes.
+/// A type of encrypted file, identified by its magic bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Envelope(pub &'static [u8; 8]);
 
-/// Why an envelope does not open.
+/// Why an envelope can't be decrypted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     #[error("it is another kind of file, or from a newer version")]
@@ -39,7 +39,7 @@ impl Envelope {
         Ok(bytes)
     }
 
-    /// The bytes that were sealed.
+    /// Decrypts `bytes` and returns the plaintext.
     ///
     /// # Errors
     /// See [`OpenError`].

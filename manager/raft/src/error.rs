@@ -1,4 +1,4 @@
-//! How Raft's storage and start fail.
+//! Errors from Raft's storage and startup.
 
 use super::crypt::KeyError;
 use shoal_model::RaftNodeId;
@@ -52,7 +52,7 @@ pub enum LogError {
         /// The file that should be there.
         path: PathBuf,
     },
-    /// The files that are there can be read, but entries are in none of them.
+    /// The existing files are readable, but some entries are missing from all of them.
     #[error(
         "the log in `{path}` lacks entries up to {index}: its snapshot or a segment is missing"
     )]
@@ -63,7 +63,7 @@ pub enum LogError {
     /// Another manager has shown that the log has lost entries which this manager had acknowledged.
     #[error("the log in `{path}` has lost entries that this manager had acknowledged")]
     Forgetful { path: PathBuf },
-    /// The entries do not follow each other.
+    /// The entry indexes are not consecutive.
     #[error("the log in `{path}` has entry {found} after entry {last}")]
     Gap {
         path: PathBuf,
@@ -72,7 +72,7 @@ pub enum LogError {
         /// The first entry after the gap.
         found: u64,
     },
-    /// The state in a snapshot is not understood.
+    /// The state in a snapshot can't be decoded.
     #[error("failed to load the state in `{path}`")]
     State {
         path: PathBuf,
@@ -82,8 +82,9 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Whether the disk has lost or changed something. An I/O error may pass, and bytes that match
-    /// their checksum but are not understood come from a newer binary.
+    /// Whether data on disk was lost or corrupted. An I/O error doesn't count, since it may be
+    /// transient. Nor do bytes that match their checksum but can't be decoded, since a newer binary
+    /// wrote them.
     pub const fn is_damage(&self) -> bool {
         match self {
             Self::Damaged { .. }
@@ -113,10 +114,10 @@ pub enum StartError {
     /// The log or the snapshot could not be opened.
     #[error(transparent)]
     Log(#[from] LogError),
-    /// The timing is not possible.
+    /// The timing settings are inconsistent.
     #[error("invalid Raft timing: {reason}")]
     Timing {
-        /// Which relation does not hold.
+        /// The constraint that the settings violate.
         reason: String,
     },
     /// A thread could not be started.

@@ -1,15 +1,16 @@
-//! How old a follower's copy of the store may be.
+//! Tracks how stale a follower's copy of the store may be.
 //!
-//! Hearing the leader does not show that: heartbeats also reach a follower that still waits for
-//! entries or a snapshot. But each of them says how far the log is committed.
+//! Receiving heartbeats does not prove that the copy is current, because they also reach a follower
+//! that is still waiting for entries or a snapshot. However, each heartbeat carries the leader's
+//! commit index.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Of the leader's messages, one is noted in this time.
+/// At most one commit index from the leader is recorded per interval of this length.
 const NOTE_EVERY: Duration = Duration::from_millis(100);
-/// The maximum number of notes that are kept. The oldest is dropped first.
+/// Maximum number of recorded commit indexes. The oldest is dropped first.
 const NOTES_MAX: usize = 256;
 
 /// Compares what the leader has committed with what this member has applied.

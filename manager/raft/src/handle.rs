@@ -50,11 +50,11 @@ use tokio::sync::{Mutex, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// Wait before a leader without a lease is asked again.
+/// The delay before retrying a request while the leader has no lease.
 const LEASE_RETRY: Duration = Duration::from_millis(5);
-/// How often a waiting proposal looks whether there is still a majority.
+/// How often a pending proposal checks that there is still a quorum.
 const QUORUM_LOOK: Duration = Duration::from_millis(200);
-/// Longest wait for another member to take over before a shutdown goes on without.
+/// Maximum wait for another member to take over leadership before a shutdown proceeds anyway.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 
 type WriteResult =
@@ -66,8 +66,8 @@ pub struct RaftHandle {
     pub(crate) inner: Opaque<Inner>,
 }
 
-/// Carries one group of proposals to Raft. One that never ran, since Raft's thread has ended,
-/// abandons its waiting proposals.
+/// A job that submits one batch of proposals to Raft. If it is dropped without running, because
+/// Raft's thread has exited, it abandons the waiting proposals.
 struct Carrier(Option<RaftHandle>);
 
 impl Carrier {
@@ -86,8 +86,8 @@ impl Drop for Carrier {
     }
 }
 
-/// An entry in flight. It holds back the next entry until [`Self::make_way`] is called, or until it
-/// ends with any outcome.
+/// An entry in flight. It delays the next entry until [`Self::make_way`] is called, or until it
+/// completes with any outcome.
 struct InFlight<'a>(Option<&'a RaftHandle>);
 
 impl InFlight<'_> {
@@ -132,11 +132,11 @@ pub(crate) struct Inner {
 }
 
 impl RaftHandle {
-    /// Reads the state from disk and takes part in Raft from then on. A member without any data
-    /// waits for [`Self::bootstrap`] or for a leader that adds it.
+    /// Loads the state from disk and starts participating in Raft. A member without any data waits
+    /// for [`Self::bootstrap`], or for a leader to add it.
     ///
     /// # Errors
-    /// See [`StartError`]; a damaged log or snapshot is never repaired by guess.
+    /// See [`StartError`]. No attempt is made to repair a damaged log or snapshot by guessing.
     pub fn start(options: RaftOptions) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::open(options))
     }
@@ -218,10 +218,11 @@ impl RaftHandle {
         )
     }
 
-    /// Founds a cluster of this one member and commits the first entries.
+    /// Creates a cluster with this member as its only member, and commits the first entries.
     ///
     /// # Errors
-    /// [`ProposeError::Membership`] when there is a log already; the rest as `propose`.
+    /// [`ProposeError::Membership`] if a log already exists. Otherwise, the same errors as
+    /// `propose`.
     pub fn bootstrap(
         &self,
         first: Vec<Vec<StoreAction>>,
@@ -251,13 +252,13 @@ impl RaftHandle {
         })
     }
 
-    /// Says whose messages this member accepts.
+    /// Returns the roster, which determines whose messages this member accepts.
     pub fn roster(&self) -> &Roster {
         &self.inner.server.roster
     }
 
-    /// Stops this member in the background, because its log has gone back in time. The log never
-    /// opens again, and [`Self::restart`] becomes [`Restart::LogLost`].
+    /// Stops this member in the background, because its log has lost acknowledged entries. The log
+    /// can never be opened again, and [`Self::restart`] returns [`Restart::LogLost`].
     pub fn abandon_log(&self) {
         let server = self.inner.server.clone();
         drop(self.inner.executor.spawn(async move {
@@ -267,12 +268,12 @@ impl RaftHandle {
         }));
     }
 
-    /// Serves one stream of another member: the methods whose names start with `Raft`, but for
-    /// `RaftJoin` and `RaftRejoin`, which are requests to the role manager.
+    /// Serves one stream from another member. Handles the methods whose names start with `Raft`,
+    /// except `RaftJoin` and `RaftRejoin`, which go to the role manager.
     pub fn handle_rpc(&self, peer: Peer, method: Method, stream: RpcStream) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let server = self.inner.server.clone();
-            // A caller that gives up this future gives up the stream as well.
+            // If the caller drops this future, the task that serves the stream is aborted too.
             let served = AbortOnDropHandle::new(
                 self.inner.executor.spawn(async move { server.serve(method, stream).await }),
             );
@@ -286,8 +287,9 @@ impl RaftHandle {
         })
     }
 
-    /// The state after every entry in this member's log, also after [`Self::shutdown`]. A lost
-    /// leader may have acknowledged entries that this member does not know to be committed.
+    /// Returns the state that results from applying every entry in this member's log. Also works
+    /// after [`Self::shutdown`]. Entries not known to be committed are included, because a lost
+    /// leader may have acknowledged them.
     ///
     /// # Errors
     /// An entry can't be read, or a snapshot is being installed.
@@ -311,17 +313,17 @@ impl RaftHandle {
         Ok(state)
     }
 
-    /// How many entries stay in the log after a snapshot from now on; zero: the default.
+    /// Sets how many entries are kept in the log after a snapshot. Zero selects the default.
     pub fn set_entries_kept(&self, entries: u64) {
         self.inner.entries_kept.store(entries, Ordering::Relaxed);
     }
 
-    /// How many snapshots stay beside the newest one from now on.
+    /// Sets how many snapshots are kept in addition to the newest one.
     pub fn set_old_snapshots_kept(&self, count: u64) {
         self.inner.old_snapshots_kept.store(count, Ordering::Relaxed);
     }
 
-    /// How many entries lie between two snapshots from now on.
+    /// Sets the number of entries between two snapshots.
     pub fn set_snapshot_interval(&self, entries: u64) {
         self.inner.snapshot_interval.store(entries.max(1), Ordering::Relaxed);
     }
@@ -397,7 +399,8 @@ impl RaftHandle {
         drop(self.inner.executor.spawn(carrier.run()));
     }
 
-    /// Takes proposals that wait and makes one entry of them; each proposer gets its own outcome.
+    /// Combines waiting proposals into one entry and submits it. Each proposer receives its own
+    /// outcome.
     async fn carry(&self) {
         let batch = self.inner.intake.take();
         let mut in_flight = InFlight(Some(self));
@@ -445,7 +448,8 @@ impl RaftHandle {
             });
         }
         let agreed = self.inner.store.view().feature_level();
-        // The level also chooses the rules of `apply`, so an older member must stop at any entry.
+        // The feature level also determines how `apply` behaves, so every entry carries at least
+        // the agreed level. A member that is too old must stop at any such entry.
         let mut level = agreed;
         for action in &actions {
             let needed = action.feature_level();
@@ -477,7 +481,8 @@ impl RaftHandle {
         Ok((level, bytes))
     }
 
-    /// Sends a write, again as long as the leader waits for its lease, and waits for its outcome.
+    /// Submits a write and waits for its outcome. Retries while the leader is waiting for its
+    /// lease.
     pub(crate) async fn write<F>(
         &self,
         send: impl Fn() -> F,
@@ -506,9 +511,10 @@ impl RaftHandle {
         }
     }
 
-    /// Whether a request that has waited since `started` should go on waiting for the leader's
-    /// lease. Far from the other members, the lease lapses between two answers although the
-    /// majority is there. Behind large entries it may not return until they have arrived.
+    /// Whether a request that has waited since `started` should keep waiting for the leader's
+    /// lease. With high latency to the other members, the lease can expire between two responses
+    /// even though a majority is reachable. While large entries are in transit, it may not be
+    /// renewed until they have arrived.
     fn may_get_lease(&self, started: Instant) -> bool {
         let timing = self.inner.timing;
         let silence = leadership::majority_silence(&self.metrics());
@@ -526,7 +532,7 @@ impl RaftHandle {
         &self.inner.server.contacts.backlog
     }
 
-    /// The silence after which a request no longer counts on the majority.
+    /// Returns how long the majority may be unresponsive before a request gives up.
     fn silence_max(&self) -> Duration {
         self.inner.timing.silence_max() + self.backlog().delay()
     }
@@ -609,13 +615,13 @@ impl RaftHandle {
         format!("{} of {voters} managers do not answer: {}", silent.len(), silent.join(", "))
     }
 
-    /// How the disk of the log has behaved.
+    /// Returns sync statistics for the log's disk.
     pub fn sync_stats(&self) -> SyncStats {
         self.inner.syncs.stats()
     }
 
-    /// Why this member, which has stopped, is worth starting again. `None` if it runs, or must stay
-    /// stopped.
+    /// Returns the reason to restart this member after it has stopped. Returns `None` if it is
+    /// running, or must stay stopped.
     pub fn restart(&self) -> Option<Restart> {
         self.inner.stop.restart()
     }
@@ -632,8 +638,8 @@ impl RaftHandle {
         acked.is_some_and(|acked| acked.elapsed() < self.inner.timing.silence_max())
     }
 
-    /// Asks a majority whether this member still leads; all callers that arrive while one round is
-    /// under way share the next.
+    /// Confirms with a majority that this member is still the leader. All callers that arrive
+    /// during one confirmation round share the next round.
     pub(crate) async fn barrier(&self) -> Result<(), ProposeError> {
         self.inner.reads.share(|| self.read_round()).await
     }

@@ -1,10 +1,11 @@
-//! Gathers proposals: those that come while Raft's thread is busy travel as one entry.
+//! Batches proposals: those that arrive while Raft's thread is busy are combined into one entry.
 //!
-//! The first proposal of a group sends a carrier to Raft's thread; those that come before the
-//! carrier gets its turn go with it. Nothing waits for company: on an idle thread every proposal is
-//! an entry of its own. Proposals that arrive while an entry is on its way to a majority are
-//! gathered for the next one, because even a small entry costs every member a round of messages and
-//! a disk write. Where that takes longer than [`GATHERING_MAX`], entries are pipelined.
+//! The first proposal of a batch schedules a job, the carrier, on Raft's thread. Proposals that
+//! arrive before the carrier runs join the batch. There is no fixed batching delay: on an idle
+//! thread, every proposal becomes its own entry. Proposals that arrive while an entry is being
+//! replicated to a majority are batched for the next entry, because even a small entry costs every
+//! member a round of messages and a disk write. If replication takes longer than [`GATHERING_MAX`],
+//! entries are pipelined.
 
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::Version;
@@ -27,21 +28,21 @@ pub(crate) struct Waiting {
     /// Feature level that it needs.
     pub(crate) level: u32,
     pub(crate) command: Vec<u8>,
-    /// The waiting caller; a dropped sender means that the outcome will never be known.
+    /// Sends the outcome to the waiting caller. If it is dropped, the outcome will never be known.
     pub(crate) answer: oneshot::Sender<Result<Version, ProposeError>>,
 }
 
 #[derive(Default)]
 struct Queue {
     waiting: Vec<Waiting>,
-    /// A carrier is on its way and will take the waiting proposals.
+    /// A carrier job is already scheduled, and will take the waiting proposals.
     carrier_due: bool,
-    /// Entries under way that hold back the next one.
+    /// The number of in-flight entries that are delaying the next one.
     in_flight: u32,
 }
 
 impl Queue {
-    /// Whether the caller sends a carrier for the waiting proposals.
+    /// Whether the caller must schedule a carrier job for the waiting proposals.
     fn needs_carrier(&mut self) -> bool {
         let needed = !self.carrier_due && !self.waiting.is_empty() && self.in_flight == 0;
         self.carrier_due |= needed;
@@ -49,7 +50,7 @@ impl Queue {
     }
 }
 
-/// Proposals on their way to Raft's thread.
+/// The queue of proposals waiting for Raft's thread.
 #[derive(Default)]
 pub(crate) struct Intake(Mutex<Queue>);
 
@@ -58,15 +59,15 @@ impl Intake {
         self.0.lock()
     }
 
-    /// Adds a proposal; `true`: the caller sends a carrier.
+    /// Adds a proposal. Returns `true` if the caller must schedule a carrier job.
     pub(crate) fn add(&self, waiting: Waiting) -> bool {
         let mut queue = self.lock();
         queue.waiting.push(waiting);
         queue.needs_carrier()
     }
 
-    /// The entry that a carrier took holds nothing back any more; `true`: the caller sends another
-    /// carrier.
+    /// Records that an in-flight entry no longer delays the next one. Returns `true` if the caller
+    /// must schedule another carrier job.
     pub(crate) fn make_way(&self) -> bool {
         let mut queue = self.lock();
         queue.in_flight -= 1;

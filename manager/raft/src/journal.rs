@@ -1,8 +1,9 @@
-//! The log on disk: segments in a row, read once at start and then only appended to.
+//! The log on disk: a sequence of segments, read once at startup and then only appended to.
 //!
-//! The journal is a history of steps (entries, votes, truncations, purges). Nothing in it is ever
-//! changed in place; replaying it yields the current log. A segment starts with the state so far,
-//! so that the ones before it can be deleted as soon as all their entries are in a snapshot.
+//! The journal is a history of operations (entries, votes, truncations, purges). Nothing in it is
+//! ever changed in place, and replaying it yields the current log. Each segment starts with a
+//! summary of the state so far, so that earlier segments can be deleted as soon as all their
+//! entries are in a snapshot.
 
 use super::crypt::RaftKey;
 use super::disk::Disk;
@@ -69,7 +70,7 @@ impl LogImage {
         }
     }
 
-    /// Bytes of the commands in the entries behind `index`.
+    /// Returns the total size of the commands in the entries after `index`.
     pub(crate) fn bytes_behind(&self, index: u64) -> usize {
         // The entries up to this index have mostly been purged, so it is cheaper to count those and
         // subtract them.
@@ -77,7 +78,8 @@ impl LogImage {
         self.command_bytes - before
     }
 
-    /// The last entry that has at least `bytes_kept` of commands behind it.
+    /// Returns the index of the last entry that is followed by at least `bytes_kept` bytes of
+    /// commands.
     pub(crate) fn surplus(&self, bytes_kept: usize) -> Option<u64> {
         let mut left = self.command_bytes;
         let surplus = self.entries.iter().take_while(|entry| {
@@ -98,8 +100,8 @@ impl LogImage {
 
     /// Rebuilds the log by replaying `segments`.
     ///
-    /// The first segments may be gone, and entries are dropped in the middle of one: so nothing up
-    /// to the last entry that was ever purged counts, and everything behind it is there.
+    /// The first segments may have been deleted, and a purge can end in the middle of a segment. So
+    /// all entries up to the last purged one are ignored, and all later entries must be present.
     fn replay(segments: &[ReadSegment]) -> Result<Self, LogError> {
         let records = segments.iter().flat_map(|segment| &segment.content.records);
         let mut image = Self {
@@ -174,7 +176,7 @@ struct SegmentPreamble {
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
-    /// The index that the next entry gets. Only the file `progress` has it.
+    /// The index of the next entry. It is stored only in the `progress` file.
     next_index: u64,
 }
 
@@ -222,17 +224,17 @@ pub(crate) struct Journal {
     /// Size of a segment, unless one frame needs more.
     segment_bytes: u64,
     carried: SegmentPreamble,
-    /// Highest entry index in each segment that is still there; `None` without entries.
+    /// The highest entry index in each existing segment, or `None` for a segment without entries.
     segments: BTreeMap<u64, Option<u64>>,
 }
 
 impl Journal {
-    /// Reads the log in `directory` and starts a segment. As a file is only written by the process
-    /// that made it, the new segment takes the place of a last one that is not half full: many
-    /// starts leave no more files than one.
+    /// Reads the log in `directory` and starts a new segment, because a file is only written by the
+    /// process that created it. If the last segment is less than half full, the new segment
+    /// replaces it, so that repeated restarts don't accumulate files.
     ///
-    /// `snapshot` is the last entry in the snapshot beside the log. Nothing is written to a log
-    /// that is damaged.
+    /// `snapshot` is the last entry covered by the log's snapshot. A damaged log is never written
+    /// to.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         directory: &Path,
@@ -365,7 +367,7 @@ pub fn require_log(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     Err(LogError::Missing { path: directory.to_owned() })
 }
 
-/// Finds the losses that leave every remaining file readable.
+/// Detects data loss that leaves every remaining file readable.
 fn check_complete(
     disk: &dyn Disk,
     directory: &Path,
@@ -384,8 +386,8 @@ fn check_complete(
     let lacking = [
         index(image.purged).filter(|purged| Some(*purged) > covered),
         index(image.committed).filter(|committed| Some(*committed) > reached),
-        // Only the snapshot that starts a recovered cluster, which has term 0, comes before the
-        // first segment.
+        // A snapshot without any segment is valid only as the initial snapshot of a recovered
+        // cluster, which has term 0.
         index(snapshot.filter(|id| segments.is_empty() && id.leader_id.term > 0)),
     ];
     match lacking.into_iter().flatten().max() {
@@ -408,7 +410,8 @@ impl ReadSegment {
         frame.map_or(0, |frame| frame.end)
     }
 
-    /// The same segment without the records that `carried` and later steps have made obsolete.
+    /// Returns this segment's records, without those made obsolete by `carried` or by later
+    /// records.
     fn rewritten(&self, carried: &SegmentPreamble) -> Vec<Record> {
         let purged = carried.purged.map(|purged| purged.index);
         let is_needed = |record: &&Record| match record {
@@ -422,8 +425,8 @@ impl ReadSegment {
         iter::once(carried.record()).chain(records.cloned()).collect()
     }
 
-    /// Cuts an incomplete record off, or makes the last one durable: a frame is written only after
-    /// the sync of the one before, so that no other can be incomplete.
+    /// Truncates an incomplete last record, or else makes the last record durable. No other record
+    /// can be incomplete, because a frame is written only after the previous one was synced.
     fn complete(&self, disk: &dyn Disk) -> io::Result<()> {
         match (self.content.torn_at, &self.content.last_frame) {
             (Some(at), _) => segment::cut(disk, &self.path, at),

@@ -32,8 +32,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// of a stop change without a signal.
 const REST_MAX: Duration = Duration::from_secs(1);
 
-/// How long ago a majority answered this leader; `None` if it does not lead or no majority ever
-/// did.
+/// Returns the time since a majority last responded to this leader. Returns `None` if this member
+/// is not the leader, or no majority has ever responded.
 pub(crate) fn quorum_age(metrics: &RaftMetrics<TypeConfig>) -> Option<Duration> {
     let acked = metrics.last_quorum_acked?;
     Some(acked.elapsed())
@@ -47,7 +47,7 @@ pub(crate) fn majority_silence(metrics: &RaftMetrics<TypeConfig>) -> Option<Dura
     if is_alone(metrics) { Some(Duration::ZERO) } else { quorum_age(metrics) }
 }
 
-/// A member as its peers address it.
+/// Returns the details that peers use to contact a member.
 pub(crate) fn peer_of(metrics: &RaftMetrics<TypeConfig>, id: RaftNodeId) -> Option<ManagerPeer> {
     metrics.membership_config.get_node(&id).cloned()
 }
@@ -144,7 +144,7 @@ impl Watcher {
         drop(timeout(rest, grown).await);
     }
 
-    /// Waits until something else than the progress of the log has changed.
+    /// Waits for a change other than log progress.
     async fn role_changed(
         &self,
         metrics: &mut WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
@@ -188,7 +188,8 @@ impl Watcher {
         }
         let patience = self.timing.step_down_after() + self.backlog.delay();
         let has_quorum = majority_silence(metrics).is_some_and(|age| age < patience);
-        // Entries committed before this term are applied once an entry of this term is.
+        // Once an entry of this term has been applied, so have all entries committed in earlier
+        // terms.
         let own_term_applied = metrics.last_applied.is_some_and(|id| {
             id.leader_id.term == metrics.current_term && id.leader_id.node_id == metrics.id
         });
@@ -224,7 +225,7 @@ impl Watcher {
         }
     }
 
-    /// Drops entries that a snapshot covers beyond those kept for lagging members.
+    /// Purges the entries that a snapshot covers, except those kept for lagging members.
     async fn purge_surplus(&self, metrics: &RaftMetrics<TypeConfig>, asked: &mut Option<u64>) {
         let surplus = self.log.image().surplus(LOG_BYTES_KEPT);
         let covered = metrics.snapshot.map(|id| id.index);

@@ -1,21 +1,21 @@
 //! Raft for the managers: the log, elections, members and snapshots, on top of openraft.
 //!
-//! [`RaftHandle`] is one member, and implements [`shoal_store::consensus::Consensus`]. It reaches
-//! the world through two seams: [`Disk`] for files, and [`shoal_transport::Connector`] for streams.
+//! [`RaftHandle`] is one member, and implements [`shoal_store::consensus::Consensus`]. All its I/O
+//! goes through two traits: [`Disk`] for files, and [`shoal_transport::Connector`] for streams.
 //!
 //! * `intake` gathers proposals into entries, and `reads` lets readers share a round trip.
 //! * `leadership` follows the elections, and `members` changes the membership.
 //! * `log_store`, `writer`, `journal` and `segment` keep the log on disk, and `crypt` encrypts it.
 //! * `state_machine` applies entries to the store, and `snapshot` has the files of snapshots.
 //! * `network` sends messages, `server` answers them, and `roster` decides whose are accepted.
-//! * `backlog` knows when large entries make answers late.
+//! * `backlog` tracks large entries in transit, which delay responses.
 //! * `runtime` has the thread that all of this runs on.
 //!
 //! # Invariants
 //!
-//! * No other crate knows openraft. The formats on disk and on the wire use types of our own
-//!   (`wire`). A public function returns a boxed future and is never an `async fn`, so that
-//!   openraft's generic code is compiled here alone.
+//! * No other crate depends on openraft. The formats on disk and on the wire use our own types
+//!   (`wire`). Public functions return boxed futures and are never `async fn`, so that openraft's
+//!   generic code is compiled only in this crate.
 //! * Entries are opaque bytes to all but `state_machine`. One that can't be decoded stops this
 //!   manager, and is never skipped.
 //! * Nothing reads the machine's wall clock. Every random number comes from the seed in

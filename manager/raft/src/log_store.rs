@@ -33,7 +33,7 @@ impl LogStore {
         self.image.lock()
     }
 
-    /// The log in memory, without keeping its writer alive.
+    /// Returns a shared reference to the in-memory log, which does not keep the writer alive.
     pub(crate) fn shared_image(&self) -> Arc<Mutex<LogImage>> {
         Arc::clone(&self.image)
     }

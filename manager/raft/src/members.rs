@@ -1,9 +1,9 @@
 //! Changes of Raft's membership and leadership.
 //!
-//! Members come one by one: first as a learner that only receives the log, then as a voter. Both
-//! steps are Raft entries. One voter more or less takes a single entry, because every old majority
-//! overlaps every new one. A leader of Shoal 0.1.0 goes through joint consensus instead, so a log
-//! may still hold two sets of voters.
+//! Members are added one at a time: first as a learner that only receives the log, then as a voter.
+//! Both steps are Raft entries. Adding or removing one voter takes a single entry, because every
+//! old majority overlaps every new one. A leader running Shoal 0.1.0 uses joint consensus instead,
+//! so a log may still contain two sets of voters.
 
 use super::handle::RaftHandle;
 use super::leadership;
@@ -118,17 +118,17 @@ impl Consensus for RaftHandle {
     }
 }
 
-/// During joint consensus the old voters still need a majority of their own, so a new one can't
-/// stand in for any of them yet. Not counting it also makes the next leader finish a change that
-/// was interrupted.
+/// Whether `id` is a voter that is not still being added. During joint consensus the old voters
+/// still need their own majority, so a new voter can't substitute for any of them yet. Not counting
+/// the new voter also makes the next leader finish an interrupted change.
 fn is_settled_voter(metrics: &RaftMetrics<TypeConfig>, id: RaftNodeId) -> bool {
     metrics.membership_config.get_joint_config().first().is_some_and(|old| old.contains(&id))
 }
 
 impl RaftHandle {
-    /// Waits until a learner answers in time and has the present log. As a voter that does not, it
-    /// could cost the quorum. openraft's own wait can't tell: it takes any lag below
-    /// `replication_lag_threshold` for none.
+    /// Waits until a learner responds promptly and has the current log. Promoting it earlier could
+    /// cause the loss of the quorum. openraft's own wait is not enough, because it treats any lag
+    /// below `replication_lag_threshold` as no lag.
     async fn caught_up(&self, id: RaftNodeId, peer: &ManagerPeer) -> Result<(), ProposeError> {
         let wanted = self.metrics().last_log_index;
         let mut watched = self.inner.raft.metrics();
@@ -201,7 +201,7 @@ impl RaftHandle {
         })
     }
 
-    /// Hands leadership to a member and waits until this one does not lead any more.
+    /// Transfers leadership to another member, and waits until this member is no longer the leader.
     pub(crate) async fn hand_over(&self, to: Option<RaftNodeId>) -> Result<(), ProposeError> {
         let metrics = self.metrics();
         if metrics.state != ServerState::Leader {

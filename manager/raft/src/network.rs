@@ -1,12 +1,11 @@
 //! Raft's messages to other members, over [`Connector`].
 //!
-//! Entries travel on a stream that stays open: requests are sent without waiting for the answers to
-//! the ones before, and answers come back in order. Every wait has a deadline, so that a member
-//! that was cut off stalls no other.
+//! Entries are sent over a long-lived stream. Requests are pipelined, and responses arrive in
+//! order. Every wait has a timeout, so that a disconnected member does not stall the others.
 //!
-//! No deadline assumes that members are near each other. The library suggests its heartbeat period
-//! and its election timeout as deadlines, but a round trip may be longer than those, and the
-//! library takes late answers too.
+//! No timeout assumes low latency between members. openraft suggests its heartbeat period and its
+//! election timeout as timeouts, but a round trip may take longer than those, and openraft accepts
+//! late responses too.
 
 use super::backlog::Transfer;
 use super::contact::Contacts;
@@ -39,16 +38,17 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 type RpcFailure = RPCError<TypeConfig>;
 
-/// Append requests that may be under way to one member.
+/// Maximum number of append requests in flight to one member.
 const PIPELINE_DEPTH: usize = 32;
-/// Maximum wait for entries that can carry the commit index. Sending the index alone at once would
-/// take CPU time from the caller that waits for the committed write.
+/// Maximum time to hold back a new commit index, in case it can be sent along with new entries.
+/// Sending it alone immediately would take CPU time from the caller that is waiting for the
+/// committed write.
 const COMMIT_NEWS_DELAY: Duration = Duration::from_millis(1);
-/// Wait before a member that did not answer is tried again.
+/// The delay before retrying a member that did not respond.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Time for sending and installing one snapshot.
+/// Timeout for sending and installing one snapshot.
 const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(300);
-/// Time without progress in sending a snapshot.
+/// How long a snapshot transfer may go without progress.
 const SNAPSHOT_STALL: Duration = Duration::from_secs(30);
 
 /// The members' current addresses, which may be newer than the one a client was created with.
@@ -56,7 +56,7 @@ const SNAPSHOT_STALL: Duration = Duration::from_secs(30);
 pub(crate) struct AddressBook(Arc<Mutex<BTreeMap<RaftNodeId, ManagerPeer>>>);
 
 impl AddressBook {
-    /// Takes over the members of the newest membership.
+    /// Updates the addresses from the newest membership.
     pub(crate) fn update(&self, members: BTreeMap<RaftNodeId, ManagerPeer>) {
         *self.0.lock() = members;
     }
@@ -107,7 +107,7 @@ pub(crate) struct PeerClient {
     target: RaftNodeId,
     made_with: ManagerPeer,
     sends_heartbeats: bool,
-    /// An append stream without anything under way.
+    /// An append stream with no request in flight.
     idle: Option<(RpcSender, RpcReceiver)>,
 }
 
@@ -141,11 +141,11 @@ impl PeerClient {
         unreachable(err)
     }
 
-    /// Sends a heartbeat, and repeats it on a new stream in each period until any of the copies is
-    /// answered.
+    /// Sends a heartbeat, and resends it on a new stream every heartbeat period until any copy gets
+    /// a response.
     ///
-    /// The library sends a member no heartbeat while the last one is under way. Without the copies,
-    /// one lost packet or a long round trip would start an election.
+    /// openraft sends a member no further heartbeat while the previous one is in flight. Without
+    /// the copies, one lost packet or a long round trip would start an election.
     async fn heartbeat(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
@@ -175,12 +175,13 @@ impl PeerClient {
         self.screen(result, rpc.vote, sent).await
     }
 
-    /// Passes on the answer to a request that was `sent` under `vote`, unless it shows that the
-    /// member's log has gone back. Such a member may have forgotten a vote too, so it is told to
-    /// stop, and counts as unreachable.
+    /// Returns the response to a request that was `sent` under `vote`, unless it shows that the
+    /// member has lost acknowledged entries. Such a member may have lost a vote too, so it is told
+    /// to stop, and counts as unreachable.
     ///
-    /// One of two members is filled again instead. It could not heal without a quorum, and no other
-    /// can have been elected without this leader's vote.
+    /// In a cluster of two members, the lost entries are sent again instead. A stopped member could
+    /// not recover there, because there would be no quorum. Resending is safe, because no other
+    /// leader can have been elected without this leader's vote.
     async fn screen(
         &self,
         answer: AppendResult<TypeConfig>,
@@ -401,14 +402,14 @@ where
     Some((client.heartbeat(request).await, (client, input)))
 }
 
-/// A request that waits for its answer.
+/// A request that is waiting for its response.
 struct Sent {
     at: Instant,
     vote: Vote,
     /// The bytes of the request's commands.
     bytes: usize,
     transfer: Option<Transfer>,
-    /// The answers for the requests that were held back before this request.
+    /// The responses owed to earlier requests that were held back and replaced by this one.
     covered: Vec<Option<LogId>>,
 }
 
@@ -421,22 +422,21 @@ struct Held {
     covered: Vec<Option<LogId>>,
 }
 
-/// Requests under way on one append stream.
+/// The in-flight requests on one append stream.
 struct AppendSession<'s, S> {
     client: &'s mut PeerClient,
-    /// `None` once all requests were taken.
+    /// The requests to send. `None` once all of them have been consumed.
     input: Option<S>,
-    /// Opened with the first request, never before: the library waits out its back-off inside
-    /// `input`, so that a member that refuses streams would be asked again and again without a
-    /// pause.
+    /// Opened only when the first request is ready. openraft applies its back-off inside `input`,
+    /// so opening the stream earlier would retry a member that refuses streams in a tight loop.
     stream: Option<(RpcSender, RpcReceiver)>,
     held: Option<Held>,
     /// The requests that wait for their answers, oldest first.
     under_way: VecDeque<Sent>,
-    /// When the last answer came. A request's time counts from then, because it has waited behind
-    /// the earlier ones.
+    /// When the last response arrived. A request's timeout runs from this time, because the request
+    /// was queued behind the earlier ones.
     answered_at: Instant,
-    /// Answers that came as one.
+    /// Results still to be returned, from one response that covered several requests.
     matching: VecDeque<Option<LogId>>,
     limit: Duration,
 }
@@ -444,8 +444,8 @@ struct AppendSession<'s, S> {
 type Answer<'s, S> =
     Option<(Result<AppendResult<TypeConfig>, RpcFailure>, Option<AppendSession<'s, S>>)>;
 
-/// Sends any pending requests and waits for the next answer. After a failure, a conflict or a
-/// higher vote the stream is dropped, and with it the answers to whatever is still under way.
+/// Sends any pending requests and waits for the next response. After a failure, a conflict or a
+/// higher vote, the stream is dropped, along with the responses to any requests still in flight.
 async fn next_answer<S>(session: Option<AppendSession<'_, S>>) -> Answer<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -473,8 +473,8 @@ impl<S> AppendSession<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    /// The next answer; `None` when everything that was sent is answered and nothing is left to
-    /// send.
+    /// Returns the next response, or `None` when all sent requests have their responses and nothing
+    /// is left to send.
     async fn advance(&mut self) -> Result<Option<AppendResult<TypeConfig>>, RpcFailure> {
         loop {
             if let Some(matching) = self.matching.pop_front() {
@@ -504,8 +504,8 @@ where
         }
     }
 
-    /// The time for entries of this size. The copies for all members share the leader's link, and
-    /// one more share is left for its other traffic.
+    /// Returns the timeout for entries of this size. It assumes that the leader's bandwidth is
+    /// divided among the copies for all members, plus one share for its other traffic.
     fn limit_for(&self, bytes: usize) -> Duration {
         let shares = self.client.network.book.count().max(1);
         self.limit + travel_time(bytes * shares)
@@ -603,8 +603,8 @@ fn command_bytes(request: &AppendEntriesRequest<TypeConfig>) -> usize {
 fn append_result(reply: AppendReply) -> Result<AppendResult<TypeConfig>, RpcFailure> {
     match reply {
         AppendReply::Matching(id) => Ok(Ok(wire::log_id_from_wire(id))),
-        // The wire has no place for a hint, so the leader finds the last matching entry by binary
-        // search.
+        // The protocol has no field for a conflict hint, so the leader finds the last matching
+        // entry by binary search.
         AppendReply::Conflict(id) => {
             Ok(Err(AppendError::Conflict { log_id: id.into(), hint: None }))
         }

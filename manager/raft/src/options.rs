@@ -14,27 +14,26 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bytes of commands since the last snapshot that call for the next one before its time: 32 MiB, or
-/// as many as the last snapshot has where that is more, so that snapshots never write more than the
-/// log does.
+/// A snapshot is taken early once this many bytes of commands were logged since the last one: 32
+/// MiB. If the last snapshot is larger, its size is the threshold instead, so that snapshots never
+/// write more than the log does.
 pub(crate) const LOG_BYTES_BEFORE_SNAPSHOT: usize = 32 << 20;
 
-/// Bytes of commands that are kept although a snapshot covers them, for members that lag a little:
-/// 8 MiB.
+/// Bytes of commands kept for slightly lagging members, even though a snapshot covers them: 8 MiB.
 pub(crate) const LOG_BYTES_KEPT: usize = 8 << 20;
 /// Entries that stay in the log after a snapshot, unless the cluster sets another number.
 pub(crate) const LOG_ENTRIES_KEPT: u64 = 1_000;
 
-/// Shortest time between two snapshots, unless [`LOG_BYTES_BEFORE_SNAPSHOT`] is passed: under a
-/// load of writes they would cost more than the writes.
+/// Minimum time between two snapshots, unless [`LOG_BYTES_BEFORE_SNAPSHOT`] is exceeded. Under
+/// heavy write load, more frequent snapshots would cost more than the writes.
 pub(crate) const SNAPSHOT_SPACING: Duration = Duration::from_secs(5);
 
 /// How long a leader waits for a majority that has become unreachable.
 pub(crate) const STEP_DOWN_PATIENCE: Duration = Duration::from_millis(1_500);
 
-/// Raft's times. A leader that is silent for `election_max` plus a random time between
-/// `election_min` and `election_max` is replaced; a leader that can't reach a majority for
-/// `election_max` takes no more writes.
+/// Raft's timing settings. A leader is replaced if it is unresponsive for `election_max` plus a
+/// random time between `election_min` and `election_max`. A leader that can't reach a majority for
+/// `election_max` stops accepting writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
     /// The time between two heartbeats of the leader.
@@ -43,8 +42,8 @@ pub struct Timing {
     pub election_min: Duration,
     /// Longest random part of an election timeout, and the leader's lease.
     pub election_max: Duration,
-    /// A proposal that was accepted while there was a majority is given up, outcome unknown, after
-    /// this time without one.
+    /// How long an accepted proposal keeps waiting after the quorum is lost. It then fails with an
+    /// unknown outcome.
     pub give_up: Duration,
 }
 
@@ -60,7 +59,7 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// Scales these times, which must be those of the default ticks, to `ticks`.
+    /// Scales these timings to `ticks`. They must be the timings for the default ticks.
     pub fn scaled(self, ticks: RaftTicks) -> Self {
         let default = RaftTicks::default();
         let scale = |time: Duration| time * ticks.election / default.election;
@@ -74,30 +73,30 @@ impl Timing {
         }
     }
 
-    /// How long the answer to a short message may take, a new connection included. A member with a
-    /// slow disk or a long way is not a dead one.
+    /// Returns the response timeout for a short message, including the time to connect. A member
+    /// with a slow disk or a high-latency link must not be mistaken for a dead one.
     pub(crate) fn answer_deadline(&self) -> Duration {
         (self.election_max * 4).max(Duration::from_secs(1))
     }
 
-    /// A member that has answered nothing that was sent within this time counts as unreachable.
+    /// A member counts as unreachable if it has not responded to any request sent within this time.
     pub(crate) fn silence_max(&self) -> Duration {
         self.election_max * 2
     }
 
-    /// A leader that no majority has answered for this long ends its loops and sessions.
+    /// A leader stops its control loops and sessions if no majority has responded for this long.
     ///
-    /// The silence counts from when a heartbeat was sent, and the next one waits for its answer. So
-    /// it reaches two round trips without any fault, and more with each lost packet. Stepping down
-    /// costs every node its session, while staying is safe: each write, read and lease needs a
-    /// majority of its own.
+    /// This time is measured from when a heartbeat was sent, and the next heartbeat waits for the
+    /// response to that one. So it can reach two round trips without any fault, and more with each
+    /// lost packet. Stepping down ends every node's session, while remaining leader is safe: each
+    /// write, read and lease still needs its own majority.
     pub(crate) fn step_down_after(&self) -> Duration {
         self.silence_max() + STEP_DOWN_PATIENCE
     }
 
-    /// The longest round trip to a new voter. The leader's lease counts from the moment a heartbeat
-    /// is sent, so with a round trip of `election_max` it would have ended before each answer, and
-    /// nothing could be written any more.
+    /// Returns the maximum round-trip time allowed to a new voter. The leader's lease starts when a
+    /// heartbeat is sent. With a round trip of `election_max`, it would expire before each response
+    /// arrived, and no write could succeed.
     pub(crate) fn round_trip_max(&self) -> Duration {
         self.election_max * 2 / 3
     }
@@ -112,17 +111,20 @@ impl Timing {
             election_timeout_max: millis(self.election_max),
             // Snapshots are taken by this crate's own rule, which counts bytes too.
             snapshot_policy: openraft::SnapshotPolicy::Never,
-            // A member that lags gets entries as long as they are there, a snapshot otherwise.
+            // A lagging member is sent entries as long as the log still has them, and a snapshot
+            // otherwise.
             replication_lag_threshold: u64::MAX,
-            // The leadership watcher purges the log, by a setting that can change.
+            // The leadership watcher purges the log instead, because the number of entries to keep
+            // can change at run time.
             max_in_snapshot_log_to_keep: u64::MAX,
             purge_batch_size: 256,
             max_payload_entries: 1_024,
             enable_pre_vote: Some(true),
-            // The library learns of a log that has gone back only where it may fill it again: see
-            // `PeerClient::screen`.
+            // openraft only sees that a member has lost entries in the cases where it is safe to
+            // send them again: see `PeerClient::screen`.
             allow_log_reversion: Some(true),
-            // A restarted leader must be elected again: others may have gone on.
+            // A restarted leader must be elected again, because the others may have moved on
+            // without it.
             enable_leader_restore: Some(false),
             broadcast_submitted_on_append: Some(true),
             removed_leader_step_down: openraft::StepDownPolicy::After(150),
@@ -137,7 +139,7 @@ impl Timing {
 
 /// Settings for starting a Raft member.
 pub struct RaftOptions {
-    /// Own directory: log segments and the snapshot.
+    /// This member's directory, for log segments and the snapshot.
     pub data_dir: PathBuf,
     pub raft_id: RaftNodeId,
     pub node_id: NodeId,
@@ -146,16 +148,16 @@ pub struct RaftOptions {
     /// Encrypts the files in `data_dir`.
     pub key: RaftKey,
     pub timing: Timing,
-    /// Entries between two snapshots; more when they come fast.
+    /// The number of entries between two snapshots. There may be more when entries arrive quickly.
     pub snapshot_interval_entries: u64,
-    /// Seam: streams to other managers.
+    /// Opens streams to other managers. Tests can replace it.
     pub connector: Arc<dyn Connector>,
     pub disk: Arc<dyn Disk>,
     /// The replicated state.
     pub store: Store,
     /// The clock that gives commands their timestamps, which tests replace.
     pub clock: Arc<dyn WallClock>,
-    /// Decides election timeouts; the same seed gives the same ones.
+    /// The random seed for election timeouts. The same seed gives the same timeouts.
     pub seed: u64,
     /// Whether the member runs on dedicated threads or on the caller's runtime.
     pub placement: Placement,

@@ -1,12 +1,12 @@
-//! Two files beside the segments that reveal a log which has lost its end.
+//! Two files, stored next to the segments, that detect when the end of the log has been lost.
 //!
-//! A log whose last frames are zeros, or whose last segment is gone, looks like one that never had
-//! them. So the writer notes its position in `progress` after each sync. That file is synced only
-//! when a segment begins: after a power cut it may lag behind the log, but it is never ahead of it.
-//! Without the file, or with a damaged one, the log is taken as it is.
+//! If the last frames are zeroed or the last segment is missing, the log looks as if they had never
+//! been written. So the writer records its position in `progress` after each sync. That file is
+//! synced only when a new segment starts: after a power failure it may be behind the log, but it is
+//! never ahead. If the file is missing or damaged, the log is accepted as it is.
 //!
-//! If `progress` has gone back together with the log, only a leader can tell. Its word is kept as
-//! the empty file `lost`.
+//! If `progress` was rolled back together with the log, only a leader can detect the loss. Its
+//! report is persisted as the empty file `lost`.
 //!
 //! ```text
 //! progress:  segment number u64 | frames u64 | next index u64 | the segment's salt 32 | crc u32
@@ -51,7 +51,7 @@ impl Position {
     }
 }
 
-/// Fails if the log in `directory`, which was read up to `found`, is known to have gone further.
+/// Fails if the log in `directory` ends at `found` but is known to have been longer.
 pub(crate) fn check(
     disk: &dyn Disk,
     directory: &Path,
@@ -68,22 +68,22 @@ pub(crate) fn check(
     let Some(found) = found.filter(|found| found.segment >= noted.segment) else {
         return Err(LogError::Missing { path: directory.join(segment::file_name(noted.segment)) });
     };
-    // A start may rewrite the last segment with a new salt and fewer frames. Later frames may drop
-    // entries.
+    // A restart may rewrite the last segment with a new salt and fewer frames, and later frames may
+    // remove entries.
     let is_short = found.extent.salt == noted.extent.salt
         && (found.extent.frames, found.next_index) < (noted.extent.frames, noted.next_index);
     if is_short { Err(LogError::Shortened { path }) } else { Ok(()) }
 }
 
-/// Records that a leader misses an entry which this member has acknowledged. The log never opens
-/// again.
+/// Records that a leader has found this member's log to lack an acknowledged entry. The log can
+/// never be opened again.
 pub(crate) fn note_loss(disk: &dyn Disk, directory: &Path) -> io::Result<()> {
     disk.create(&directory.join(LOST_NAME), 0)?;
     disk.sync_dir(directory)
 }
 
-/// The writing end of `progress`. An old position is still true, so the log goes on if this file
-/// fails.
+/// Writes the `progress` file. An outdated position is still valid, so the log keeps working if
+/// writing this file fails.
 pub(crate) struct ProgressFile(Option<Box<dyn DiskFile>>);
 
 impl ProgressFile {

@@ -1,11 +1,11 @@
-//! Linearizable reads: readers that come at the same time share one round of questions to the other
-//! members.
+//! Linearizable reads. Concurrent readers share one round of messages that confirms leadership with
+//! the other members.
 //!
-//! Every round is a real one (Raft's read index). A leader's lease would save it, but can't be
-//! trusted here: a member that restarts within the lease has forgotten what it promised the leader
-//! and may vote for another one, and a virtual machine that was paused wakes up with a clock that
-//! says its lease is still good. Sharing makes rounds as cheap as a lease for many readers at a
-//! time, and assumes nothing about clocks.
+//! Every round contacts the other members (Raft's read index). A leader lease would avoid that, but
+//! can't be trusted here. A member that restarts during the lease forgets its promise to the leader
+//! and may vote for another. A virtual machine that was paused resumes with a clock that says its
+//! lease is still valid. With many concurrent readers, sharing makes rounds as cheap as a lease,
+//! and assumes nothing about clocks.
 
 use shoal_store::consensus::ProposeError;
 use std::future::Future;
@@ -35,7 +35,7 @@ impl Default for Finished {
 
 impl ReadRounds {
     /// Returns the result of a round that began after this call, whether this caller or another ran
-    /// it. A round that is under way already proves nothing: a write may have been acknowledged
+    /// it. A round that is already in progress can't be used: a write may have been acknowledged
     /// elsewhere since it began.
     pub(crate) async fn share<F>(&self, round: impl FnOnce() -> F) -> Result<(), ProposeError>
     where

@@ -1,9 +1,9 @@
 //! Decides whose Raft messages this member accepts.
 //!
-//! The newest membership in the member's own log decides, committed or not. Two kinds of members
-//! can't rely on that. A new one replays old memberships, so it goes by its node's list of managers
-//! until the log names it. One that lags may not know the new leader, so it asks the managers that
-//! it knows, and believes the one with the newest log.
+//! Normally the newest membership in the member's own log decides, committed or not. That is not
+//! enough in two cases. A new member replays old memberships, so it uses its node's list of
+//! managers until the log includes it. A lagging member may not know the new leader, so it queries
+//! the managers that it knows, and trusts the one with the newest log.
 
 use super::Raft;
 use super::journal::LogImage;
@@ -23,11 +23,12 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-/// How long a manager may take to name its members.
+/// Timeout for querying a manager for its membership.
 const ASK_DEADLINE: Duration = Duration::from_secs(1);
-/// Pause after each round of questions. Anyone with a certificate can cause one.
+/// The pause after each round of membership queries. It limits their rate, since anyone with a
+/// certificate can trigger a round.
 const ASK_PAUSE: Duration = Duration::from_millis(200);
-/// Least time between two warnings that nobody answers.
+/// Minimum interval between warnings that no manager responds.
 const WARNING_PERIOD: Duration = Duration::from_secs(60);
 
 /// The managers whose messages a member accepts.
@@ -72,13 +73,14 @@ impl Roster {
         self.trusted.subscribe()
     }
 
-    /// Takes the node's own list of managers.
+    /// Sets the node's own list of managers.
     pub fn set_listed(&self, managers: Vec<ManagerPeer>) {
         self.outside().listed = managers;
         self.update();
     }
 
-    /// A sender was refused: `resolve_doubts` asks whether it is a member after all.
+    /// Reports that a sender was rejected, so that `resolve_doubts` asks other managers whether it
+    /// is a member after all.
     pub fn doubt(&self) {
         self.doubt.notify_one();
     }
@@ -90,8 +92,8 @@ impl Roster {
         let own = &metrics.membership_config;
         let reached = metrics.last_applied.max(*own.log_id());
         let witnesses = self.witnesses(&outside);
-        // The members that another manager has reported are forgotten when its own membership ends,
-        // however new it has claimed its log to be.
+        // Discard the membership reported by another manager once that manager is no longer a
+        // member, no matter how new it claimed its log to be.
         outside.heard.take_if(|heard| {
             Some(heard.last) <= reached
                 || witnesses.iter().all(|witness| witness.node_id != heard.from)
@@ -104,8 +106,8 @@ impl Roster {
         self.trusted.send_if_modified(|old| std::mem::replace(old, trusted) != *old);
     }
 
-    /// The managers that are believed about the membership: those in the node's list, and those in
-    /// this member's log once the log names this member.
+    /// Returns the managers whose membership reports are trusted: those in the node's list, plus
+    /// those in this member's log once the log includes this member.
     fn witnesses(&self, outside: &ExternalKnowledge) -> BTreeSet<ManagerPeer> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -114,8 +116,8 @@ impl Roster {
         members.chain(&outside.listed).cloned().collect()
     }
 
-    /// The answer to [`Method::RaftMembers`]. Raft's core is asked, because its metrics trail its
-    /// log.
+    /// Returns the response to [`Method::RaftMembers`]. It queries Raft's core, because the metrics
+    /// lag behind the log.
     pub(crate) async fn own_members(&self) -> Option<Members> {
         let log = Arc::clone(&self.log);
         let read = self.raft.with_raft_state(move |state| {

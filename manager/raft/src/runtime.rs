@@ -1,10 +1,10 @@
 //! Where Raft runs: in production on one thread of its own with real-time priority, in simulation
 //! on the caller's runtime.
 //!
-//! Elections are decided by timers of tens of milliseconds. On a machine whose cores are busy an
-//! ordinary thread gets its turn hundreds of milliseconds late, so that a healthy leader would look
-//! dead. The control port's socket belongs on the same thread: a heartbeat that waits in the
-//! transport is as late as one that was never sent.
+//! Elections depend on timers of tens of milliseconds. On a machine with busy CPUs, an ordinary
+//! thread can be scheduled hundreds of milliseconds late, which would make a healthy leader look
+//! dead. The control port's socket must be on the same thread, because a heartbeat that is delayed
+//! in the transport has the same effect as one that was never sent.
 
 use super::error::StartError;
 use super::types::Rt;
@@ -29,8 +29,8 @@ pub enum Priority {
 /// Sets the priority of the calling thread.
 pub type SetPriority = fn(Priority) -> io::Result<()>;
 
-/// A thread with a tokio runtime, for Raft and the sockets of the control port. Clones are the same
-/// thread; it ends when [`RaftRuntime::stop`] is called or the last clone is dropped.
+/// A thread with a tokio runtime, for Raft and the control port's sockets. Clones refer to the same
+/// thread, which exits when [`RaftRuntime::stop`] is called or the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct RaftRuntime(Arc<Thread>);
 
@@ -43,11 +43,11 @@ struct Thread {
 }
 
 impl RaftRuntime {
-    /// Starts the thread. Without the permission for real-time priority it runs at an ordinary one
-    /// and says so in the log.
+    /// Starts the thread. Without permission to use real-time priority, it runs at normal priority
+    /// and logs that.
     ///
     /// # Errors
-    /// [`StartError::Thread`] when the system gives no thread.
+    /// [`StartError::Thread`] if the thread can't be created.
     pub fn start(set_priority: SetPriority) -> Result<Self, StartError> {
         const NAME: &str = "shoal-raft";
         let fail = |err| StartError::Thread { name: NAME, err };
@@ -61,7 +61,8 @@ impl RaftRuntime {
             .name(NAME.to_owned())
             .spawn(move || {
                 enter_realtime(NAME, set_priority);
-                // An error means that every handle is gone, which is an order to stop as well.
+                // An error means that every handle was dropped, which also means that the thread
+                // should stop.
                 drop(runtime.block_on(stopped));
                 runtime.shutdown_background();
             })
@@ -103,7 +104,8 @@ pub enum Placement {
     Caller,
 }
 
-/// Spawns onto the right place, with a seed that makes Raft's random numbers repeatable.
+/// Spawns tasks according to the placement, with a seed that makes Raft's random numbers
+/// reproducible.
 #[derive(Debug, Clone)]
 pub(crate) struct Executor {
     placement: Placement,
@@ -141,7 +143,7 @@ impl Executor {
         spawn_on(runtime, future)
     }
 
-    /// Starts a thread beside Raft's, with its priority.
+    /// Starts an additional thread with the same priority as Raft's thread.
     pub(crate) fn start_thread(
         &self,
         name: &'static str,
@@ -161,7 +163,7 @@ impl Executor {
             .map_err(|err| StartError::Thread { name, err })
     }
 
-    /// Runs work that takes long away from Raft's thread, at ordinary priority.
+    /// Runs slow work off Raft's thread, at normal priority.
     pub(crate) async fn heavy<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -169,8 +171,8 @@ impl Executor {
         if !self.has_threads() {
             return work();
         }
-        // Through a task on the caller's runtime: a thread inherits the priority of the one that
-        // starts it.
+        // Spawn via a task on the caller's runtime, because a thread inherits the priority of the
+        // thread that starts it.
         let done = spawn_on(&self.caller, async move { spawn_blocking(work).await });
         done.await.map_err(io::Error::other)?.map_err(io::Error::other)?
     }

@@ -1,4 +1,5 @@
-//! Starts a new log from a state: one snapshot, whose only member is this manager.
+//! Initialises a new log from an existing state: a single snapshot, with this manager as the only
+//! member.
 
 use super::crypt::RaftKey;
 use super::disk::Disk;

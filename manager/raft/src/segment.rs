@@ -1,16 +1,15 @@
-//! One file of the log: a head, then frames, then zeros up to its full size.
+//! A segment is one file of the log: a header, then frames, then zeros up to its full size.
 //!
 //! ```text
 //! head, one block:  "SHOALLOG" | format 1 | cipher 1 | 6 zeros | number u64 | size u64 | salt 32 | key id 16 | crc u32
 //! frame, blocks:    "SFRM" | number u64 | body length u32 | crc u32 | sealed: body, zeros up to a block's end
 //! ```
-//! A block has 512 bytes, which devices write as a whole, and a frame fills whole blocks of its
-//! own, so that no write ever touches a block that holds acknowledged entries. A frame is what one
-//! sync makes durable, and the next one is written only after that sync: so at most one frame, the
-//! last, can be incomplete after a crash, and then nothing that was acknowledged is in it.
-//! Everything else that does not read back is damage, and is never cut off silently. Every block of
-//! a frame ends in sealed bytes, so that one that never reached the disk, and is zeros, is
-//! recognisable.
+//! Devices write 512-byte blocks atomically. Each frame occupies its own whole blocks, so no write
+//! ever touches a block that holds acknowledged entries. One sync makes one frame durable, and the
+//! next frame is written only after that sync. So after a crash only the last frame can be
+//! incomplete, and it then contains nothing that was acknowledged. Any other unreadable data is
+//! corruption, and is never silently truncated. Every block of a frame ends in ciphertext, so a
+//! block that never reached the disk is recognisable, because it is still zeros.
 
 use super::crypt::{
     FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, is_newer_head, random,
@@ -27,7 +26,7 @@ use std::path::{Path, PathBuf};
 const BLOCK_BYTES: usize = 512;
 /// Size of a segment, unless one frame needs more.
 pub(crate) const SEGMENT_BYTES: u64 = 8 << 20;
-/// Maximum bytes of records in one frame; an entry alone may have more.
+/// Maximum bytes of records in one frame. A single entry may exceed it.
 pub(crate) const FRAME_BYTES_TARGET: usize = 1 << 20;
 
 const HEAD_MAGIC: &[u8; 8] = b"SHOALLOG";
@@ -69,7 +68,7 @@ const fn blocks_up(bytes: usize) -> usize {
 /// How much of one segment file is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Extent {
-    /// Tells the file from an earlier or later one of the same number.
+    /// Distinguishes this file from an earlier or later file with the same segment number.
     pub(crate) salt: [u8; SALT_BYTES],
     /// The number of complete frames.
     pub(crate) frames: u64,
@@ -88,8 +87,8 @@ pub(crate) struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// Makes segment `number` with a size of `size` bytes, which begins with `first`. It is durable
-    /// before it has its name, and takes the place of an older segment of that number.
+    /// Creates segment `number`, of `size` bytes, starting with `first`. The file is synced before
+    /// it is renamed into place, and replaces any older segment with that number.
     pub(crate) fn create(
         disk: &dyn Disk,
         directory: &Path,
@@ -223,8 +222,8 @@ pub(crate) fn read(
                 let end = at + frame_bytes(body_bytes);
                 let (head, rest) = bytes[at..end].split_at_mut(FRAME_HEAD_BYTES);
                 let Some(plain) = file_key.open(next_frame, head, rest) else {
-                    // The frame is encrypted in place, so what was read is gone: look at the file
-                    // once more.
+                    // Decryption works in place and has overwritten the bytes that were read, so
+                    // read the file again.
                     let again = disk
                         .open(path)
                         .and_then(|file| read_all(&*file))
@@ -259,7 +258,8 @@ pub(crate) fn cut(disk: &dyn Disk, path: &Path, at: u64) -> io::Result<()> {
     let mut file = disk.open(path)?;
     let len = file.len()?;
     let zeros = vec![0; 1 << 16];
-    // From the end to the front: as long as its head stands, the frame is seen as incomplete.
+    // Zero the frame from back to front: as long as its header is intact, the frame is still
+    // recognised as incomplete.
     let mut end = len;
     while end > at {
         let start = at.max(end.saturating_sub(zeros.len() as u64));
@@ -271,9 +271,9 @@ pub(crate) fn cut(disk: &dyn Disk, path: &Path, at: u64) -> io::Result<()> {
 
 /// Writes the last frame again and syncs it, so that what was read is on the device.
 ///
-/// The process before may have died before the sync, or its sync may have failed: the system still
-/// shows the frame, and loses it with its power. After a failed sync another one does nothing, as
-/// the kernel takes the pages for clean.
+/// The previous process may have died before the sync, or its sync may have failed. The frame is
+/// then readable from the page cache, but would be lost in a power failure. After a failed sync,
+/// syncing again is not enough, because the kernel considers the pages clean.
 pub(crate) fn make_durable(disk: &dyn Disk, path: &Path, frame: Range<u64>) -> io::Result<()> {
     let mut file = disk.open(path)?;
     let len = usize::try_from(frame.end - frame.start).map_err(io::Error::other)?;
@@ -332,7 +332,7 @@ fn check_head(
 }
 
 enum Frame {
-    /// A head that matches its checksum; the sealed part may still be incomplete.
+    /// The frame header matches its checksum. The encrypted part may still be incomplete.
     Complete {
         body_bytes: usize,
     },
@@ -370,8 +370,9 @@ fn later_frame(bytes: &[u8], at: usize, number: u64) -> bool {
     })
 }
 
-/// Whether some block of an interrupted write never reached the disk: the file was zeros before.
-/// Sealed bytes have no such block, so that a flipped bit is never taken for an interrupted write.
+/// Whether some block of an interrupted write never reached the disk, and so is still all zeros.
+/// Ciphertext never contains such a block, so a flipped bit is never mistaken for an interrupted
+/// write.
 fn is_torn(bytes: &[u8], at: usize, end: usize, number: u64) -> bool {
     if later_frame(bytes, at, number) {
         return false;

@@ -36,7 +36,7 @@ pub(crate) enum ServeError {
     /// The stream failed.
     #[error("the stream of a Raft member failed")]
     Stream(#[from] StreamError),
-    /// The request is for a member that this manager is not, or no longer is.
+    /// The request is addressed to a Raft id that this manager does not have, or no longer has.
     #[error("the message is for Raft member {0}, not this one")]
     WrongMember(RaftNodeId),
     /// The messages of a snapshot came in the wrong order.
@@ -110,7 +110,7 @@ impl Server {
         Ok(sender.finish().await?)
     }
 
-    /// A member that has forgotten an entry may have forgotten a vote too, so it stops for good.
+    /// A member that has lost an entry may have lost a vote too, so it stops permanently.
     pub(crate) async fn abandon_log(&self) -> Result<(), ServeError> {
         let files = self.files.clone();
         let note = move || progress::note_loss(&*files.disk, &files.directory);
@@ -213,20 +213,21 @@ impl Server {
         Ok(sender.finish().await?)
     }
 
-    /// Whether this member leads or hears its leader, and so supports no election. The library goes
-    /// by the leader's lease alone, which lapses on a long or narrow link.
+    /// Whether this member is the leader or is in contact with one, and so supports no election.
+    /// openraft considers only the leader's lease, which expires on a high-latency or low-bandwidth
+    /// link.
     fn has_leader(&self) -> bool {
         let silence = majority_silence(&self.raft.metrics().borrow_watched());
         silence.is_some_and(|silence| silence < STEP_DOWN_PATIENCE + self.contacts.backlog.delay())
             || self.contacts.is_leader_sending()
     }
 
-    /// The vote of the leader that this member follows, if `candidate` stands for the very next
-    /// term.
+    /// Returns the vote of the leader that this member follows, if `candidate` is running for the
+    /// term right after that leader's.
     ///
-    /// A candidate to which a leader has handed over says only that, and not which leader it was.
-    /// It always stands for the term after that leader's, so a late request can't override the
-    /// lease of a newer leader.
+    /// After a leadership transfer, the candidate's request says that there was a transfer, but not
+    /// from which leader. The candidate always runs for the term after that leader's, so checking
+    /// the term stops a delayed request from overriding a newer leader's lease.
     fn leader_before(&self, candidate: &Vote) -> Option<Vote> {
         let own = self.raft.metrics().borrow_watched().vote;
         let is_next = own.leader_id.term.checked_add(1) == Some(candidate.leader_id.term);
@@ -271,7 +272,8 @@ impl Server {
             snapshot: SnapshotFile { path: path.clone() },
         };
         let answer = self.raft.install_full_snapshot(Vote::from(vote), snapshot).await;
-        // A snapshot that was not needed any more was not adopted, and its file is still there.
+        // If the snapshot was no longer needed, it was not installed, and its temporary file still
+        // exists.
         remove_unfinished(&*self.files.disk, &path);
         let reply: SnapshotReply = answer
             .map(|answer| (&answer.vote).into())
@@ -280,7 +282,8 @@ impl Server {
         Ok(sender.finish().await?)
     }
 
-    /// Writes incoming pages to a file, away from Raft's thread: it is encrypted and synced.
+    /// Writes incoming pages to a file. This runs off Raft's thread, because it encrypts and syncs
+    /// the file.
     async fn receive_pages(
         &self,
         meta: SnapshotMeta,

@@ -1,20 +1,22 @@
 //! Counts and logs slow syncs of the Raft log.
 //!
-//! The writer only notes times. A thread of ordinary priority does the logging, because it must
-//! speak while the writer is stalled, and because the daemon's log may be on the same disk.
+//! The writer only records timestamps. A separate thread at normal priority does the logging,
+//! because warnings must appear while the writer is stalled, and because the daemon's log may be on
+//! the same disk.
 
 use super::error::StartError;
 use parking_lot::{Mutex, MutexGuard};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-/// A write and its sync are slow from this time on. Healthy disks need a few milliseconds.
+/// A write and its sync count as slow if they take at least this long. Healthy disks need a few
+/// milliseconds.
 const SLOW: Duration = Duration::from_millis(500);
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
 /// Least time between two warnings of one kind.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 
-/// How the disk of the Raft log has behaved since the manager started.
+/// Sync statistics for the Raft log's disk since the manager started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SyncStats {
     /// Syncs that took 500 ms or more, including one in progress.
@@ -38,7 +40,7 @@ struct Times {
 }
 
 impl SlowSyncs {
-    /// Starts the thread that logs. It ends with the last clone.
+    /// Starts the logging thread, which exits when the last clone is dropped.
     pub(crate) fn start_logging(&self) -> Result<(), StartError> {
         let times = Arc::downgrade(&self.0);
         let name = "shoal-raft-disk";

@@ -1,12 +1,12 @@
-//! A snapshot on disk: one encrypted file, written beside the last one and put in its place by a
-//! rename.
+//! A snapshot on disk is one encrypted file. It is written next to the previous one, and then
+//! renamed over it.
 //!
 //! ```text
 //! head:  "SHOALSNP" | format 1 | cipher 1 | 6 zeros | salt 32 | key id 16 | crc u32
 //! part:  length u32 | sealed: kind u8, bytes
 //! ```
-//! Parts are the meta data, then the pages of the state, then an end that counts them: a file that
-//! was cut anywhere does not read as complete.
+//! The file contains the metadata, then the pages of the state, then a trailer with the page count.
+//! A truncated file is therefore never mistaken for a complete one.
 
 use super::crypt::{
     FileKey, KEY_ID_BYTES, RaftKey, SALT_BYTES, TAG_BYTES, crc32c, is_newer_head, random,
@@ -35,7 +35,8 @@ const KIND_END: u8 = 3;
 /// Parts are written out when this many bytes have gathered.
 const WRITE_BYTES: usize = 1 << 20;
 
-/// Names of unfinished files differ, since a snapshot may be built while another is received.
+/// A counter that makes temporary file names unique, since one snapshot may be built while another
+/// is received.
 static NEXT_TEMPORARY: AtomicU64 = AtomicU64::new(0);
 
 /// The path of the current snapshot.
@@ -53,7 +54,7 @@ pub(crate) fn remove_all_unfinished(disk: &dyn Disk, directory: &Path) -> Result
     Ok(())
 }
 
-/// Writes a snapshot piece by piece. Dropped before its end, it deletes its file.
+/// Writes a snapshot incrementally. If dropped before it is finished, it deletes its file.
 pub(crate) struct SnapshotWriter {
     disk: Arc<dyn Disk>,
     path: PathBuf,
@@ -149,7 +150,7 @@ pub(crate) fn adopt(disk: &dyn Disk, directory: &Path, finished: &Path) -> io::R
 }
 
 /// Copies the current snapshot, which ends at `index`, and deletes all but the `kept` newest
-/// copies. A rename would leave a moment without a snapshot.
+/// copies. Renaming instead of copying would briefly leave no current snapshot.
 pub(crate) fn keep_old(
     disk: &dyn Disk,
     directory: &Path,

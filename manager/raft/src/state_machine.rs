@@ -25,7 +25,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-/// Entries that are applied before their changes are shown and their proposers answered.
+/// Maximum number of entries applied before their changes are published and their proposers are
+/// notified.
 const ENTRIES_PER_BATCH_MAX: usize = 256;
 
 type RaftSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
@@ -43,12 +44,12 @@ pub(crate) struct Files {
     pub(crate) directory: PathBuf,
     pub(crate) key: RaftKey,
     pub(crate) executor: Executor,
-    /// Last entry in the current snapshot. A builder that was overtaken by a received snapshot must
-    /// not replace it.
+    /// The last entry in the current snapshot. It stops a builder from replacing a newer snapshot
+    /// that was received while it was building.
     newest: Arc<Mutex<Option<LogId>>>,
     /// Size of the last snapshot that was made or received since the start.
     snapshot_bytes: Arc<AtomicUsize>,
-    /// How many replaced snapshots stay.
+    /// How many old snapshots are kept.
     pub(crate) old_kept: Arc<AtomicU64>,
 }
 
@@ -71,7 +72,7 @@ impl Files {
         self.snapshot_bytes.load(Ordering::Relaxed)
     }
 
-    /// Reads a snapshot away from Raft's thread; the error is its whole chain of causes.
+    /// Reads a snapshot off Raft's thread. The error includes its whole chain of causes.
     pub(crate) async fn read_elsewhere(
         &self,
         path: PathBuf,
@@ -81,7 +82,7 @@ impl Files {
         self.executor.heavy(read).await
     }
 
-    /// Makes a finished file the current snapshot, unless that is newer.
+    /// Makes a finished file the current snapshot, unless the current one is newer.
     fn adopt(&self, finished: &Path, last: Option<LogId>) -> io::Result<()> {
         let mut newest = self.newest.lock();
         if last < *newest {
@@ -177,7 +178,8 @@ impl Applier {
         self.applied
     }
 
-    /// Applies entries in a row, up to the first that can't be, and answers to their proposers.
+    /// Applies consecutive entries, stopping at the first that fails, and responds to their
+    /// proposers.
     fn apply_batch(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let mut answers = Vec::with_capacity(entries.len());
         let mut failure = None;
@@ -281,7 +283,8 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let path = snapshot::current_path(&self.files.directory);
         let is_expected = self.files.newest.lock().is_some();
         let (files, file) = (self.files.clone(), path.clone());
-        // The file may be newer than the last one that this adapter saw: a builder runs beside it.
+        // The file may be newer than the last one that this adapter saw, because a builder runs
+        // concurrently.
         let damage = match self.files.executor.heavy(move || Ok(files.read(&file))).await? {
             Ok(Some(SnapshotContent { meta, .. })) => {
                 return Ok(Some(RaftSnapshot { meta, snapshot: SnapshotFile { path } }));
@@ -291,8 +294,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
             Err(err) if err.is_damage() => err,
             Err(err) => return Err(io::Error::other(chain(&err))),
         };
-        // A leader reads its snapshot for a member that has no log, so the cluster could not spare
-        // the leader just now. It therefore replaces a damaged snapshot instead of stopping.
+        // A leader reads its snapshot in order to send it to a member that has no log, so this is a
+        // bad time for the cluster to lose the leader. It therefore rebuilds a damaged snapshot
+        // instead of stopping.
         tracing::error!(err = chain(&damage), "writing the snapshot anew; the disk may be failing");
         self.get_snapshot_builder().await.build_snapshot().await.map(Some)
     }

@@ -13,7 +13,7 @@ struct Cause {
     restart: Option<Restart>,
 }
 
-/// Why a manager that has stopped is worth starting again.
+/// Why a stopped manager should be restarted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Restart {
     /// The file system was full. The manager acknowledged no failed write, and its successful

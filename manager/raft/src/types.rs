@@ -1,7 +1,7 @@
 //! The types that Raft is instantiated with.
 //!
-//! The payload of a normal entry is commands as bytes, encoded once by the proposer: the log, the
-//! wire and the followers move them without looking inside, and `apply` alone decodes them.
+//! The payload of a normal entry is a list of commands, encoded once by the proposer. The log, the
+//! network and the followers treat them as opaque bytes, and only `apply` decodes them.
 
 use super::commands::Commands;
 use super::tokio_runtime::TokioRuntime;
@@ -34,7 +34,7 @@ pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershi
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type LeaderId = openraft::type_config::alias::LeaderIdOf<TypeConfig>;
 
-/// Commands on their way through the log, each of which is applied as a whole or not at all.
+/// A batch of commands to be replicated. Each command is applied atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proposal {
     /// Store feature level that a manager needs to apply them; readable without decoding the

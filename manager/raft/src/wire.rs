@@ -179,7 +179,7 @@ impl WireEntry {
     }
 }
 
-/// One step of the log's history on disk. New kinds are appended.
+/// One operation in the log's history on disk. New variants must be added at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Record {
     /// The values carried over from earlier segments; the first record of a segment.
@@ -187,7 +187,7 @@ pub(crate) enum Record {
         vote: Option<WireVote>,
         /// Last entry known to be committed.
         committed: Option<WireLogId>,
-        /// Last entry that was dropped behind a snapshot.
+        /// The last entry that was purged because a snapshot covers it.
         purged: Option<WireLogId>,
     },
     /// A new vote.
@@ -234,8 +234,8 @@ impl TryFrom<WireSnapshotMeta> for SnapshotMeta {
     }
 }
 
-/// First message of every Raft stream: a manager that was removed and joined again has another Raft
-/// id, and must not accept messages meant for the old one.
+/// The first message on every Raft stream. A manager that was removed and has rejoined has a new
+/// Raft id, and must not accept messages meant for the old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) from: RaftNodeId,
@@ -262,9 +262,9 @@ pub(crate) struct AppendRequest {
 /// Answer to each [`AppendRequest`], in order.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AppendReply {
-    /// The log holds everything up to here, on disk.
+    /// The log has durably stored everything up to this entry.
     Matching(Option<WireLogId>),
-    /// The log has another entry there, or none.
+    /// The log has a different entry at this index, or none.
     Conflict(WireLogId),
     /// There is a newer leader or candidate.
     HigherVote(WireVote),
@@ -272,7 +272,7 @@ pub(crate) enum AppendReply {
     Stopped(String),
 }
 
-/// Asks for a vote, or whether one would be given.
+/// A vote request or a pre-vote request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoteRequest {
     pub(crate) vote: WireVote,
@@ -287,7 +287,7 @@ pub(crate) struct VoteReply {
     pub(crate) last: Option<WireLogId>,
 }
 
-/// The leader steps aside for `to`.
+/// The leader transfers leadership to `to`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TransferRequest {
     pub(crate) from_leader: WireVote,
@@ -298,7 +298,7 @@ pub(crate) struct TransferRequest {
 /// The answer to a `TransferRequest`. An error says why it was not carried out.
 pub(crate) type TransferReply = Result<(), ReportedError>;
 
-/// A snapshot on its way: head, pages, end.
+/// The messages of a snapshot transfer: a header, the pages, and an end marker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SnapshotMessage {
     Head {

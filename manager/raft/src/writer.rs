@@ -1,4 +1,4 @@
-//! Writes the journal off Raft's own thread: many requests, one frame, one sync.
+//! Writes the journal off Raft's thread, batching many requests into one frame and one sync.
 //!
 //! In production the writer is a thread. In simulation it is a task on the caller's runtime, which
 //! waits for as long as the simulated disk says a sync takes.
@@ -15,7 +15,7 @@ use std::io;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Requests that wait for the writer; Raft waits when it is full.
+/// Capacity of the writer's request queue. Raft waits when the queue is full.
 const QUEUE_CAPACITY: usize = 4_096;
 
 /// Data to write, and the waiter to notify once it is durable.
@@ -99,7 +99,7 @@ fn stopped() -> io::Error {
 struct Writer {
     journal: Journal,
     stop: StopCause,
-    /// After a failed write or sync nothing is known about the file: every later request fails with
+    /// After a failed write or sync, the file's state is unknown, so every later request fails with
     /// the same error.
     failed: Option<String>,
 }

@@ -16,7 +16,8 @@ use std::error::Error;
 pub struct Failure {
     pub error: RpcError,
     pub effect: Effect,
-    /// The message with its names marked. The text for a caller who is no admin is made from it.
+    /// The message with its names marked, from which the redacted text for non-admin callers is
+    /// built.
     pub sentence: Option<Sentence>,
 }
 
@@ -25,7 +26,7 @@ pub struct Failure {
 pub enum Effect {
     /// Nothing happened, and the same attempt would fail again.
     None,
-    /// Nothing happened; the leader changes, and another attempt may succeed.
+    /// Nothing happened. The leader is changing, and another attempt may succeed.
     NoneYet,
     /// The request may or may not have taken effect.
     Unknown,
@@ -37,7 +38,7 @@ impl Failure {
         RpcError::new(code, message).into()
     }
 
-    /// Another object is in the way, which the caller may not be allowed to see.
+    /// The request conflicts with another object, which the caller may not be allowed to see.
     pub fn blocked(sentence: Sentence) -> Self {
         let plain = Self::precondition(&sentence);
         Self { sentence: Some(sentence), ..plain }
@@ -84,7 +85,7 @@ impl From<AllocationError> for Failure {
 impl From<ProposeError> for Failure {
     fn from(err: ProposeError) -> Self {
         let effect = match &err {
-            // A manager that stops leaves the others to go on.
+            // When one manager stops, the others continue, so the request can be retried.
             ProposeError::NotLeader { .. }
             | ProposeError::Shutdown { .. }
             | ProposeError::NoQuorum { is_lasting: false, .. } => Effect::NoneYet,
@@ -125,12 +126,12 @@ const fn rejection_code(rejection: &Rejection) -> ErrorCode {
     }
 }
 
-/// An answer that holds the whole chain of causes.
+/// Builds an RPC error that includes the whole chain of causes.
 pub fn rpc_error(code: ErrorCode, err: &dyn Error) -> RpcError {
     RpcError::new(code, chain(err))
 }
 
-/// Says that `what` needs a higher feature level, and which nodes are in the way.
+/// Returns an error saying that `what` needs a higher feature level, and which nodes prevent that.
 pub fn level_refusal(state: &State, what: &str, level: u32) -> RpcError {
     let agreed = state.feature_level();
     let nodes: Vec<&Node> = state.nodes().map(|node| &**node).collect();

@@ -1,6 +1,7 @@
 //! The manager's decisions, as pure functions of a view of the store.
 //!
-//! The control API and the control loops both call these, so a rule holds whoever makes the change.
+//! The control API and the control loops both call these functions, so the same rules apply to
+//! changes from either.
 //!
 //! A module imports only those above it in this table.
 //!
@@ -22,8 +23,9 @@
 //! | [`requests`] | the writes for a user's request, or its refusal |
 //! | [`conditions`] | what is wrong in the cluster now |
 //!
-//! A rule refuses with a [`Failure`]. The decision of a control loop is a [`Pass`]. [`problems`]
-//! groups conditions by their cause, and [`arguments`] names objects in suggested commands.
+//! A rule rejects a request by returning a [`Failure`]. A control loop's decision is a [`Pass`].
+//! [`problems`] groups conditions by their cause, and [`arguments`] formats object names for
+//! suggested commands.
 //!
 //! # Invariants
 //!
@@ -38,7 +40,7 @@
 //! * `data/volumes/failover.rs` decides both whether to fail over and whether failover is shown as
 //!   armed, so the two can't disagree.
 //! * `data/volumes/markers.rs` compares the store's records with what nodes find on their disks.
-//! * `data/volumes/protection.rs` lets a spec end the backups or the copies of a volume only if it
+//! * `data/volumes/protection.rs` lets a new spec stop a volume's backups or copies only if it
 //!   turns them off explicitly.
 #![forbid(unsafe_code)]
 

@@ -1,16 +1,16 @@
-//! What a control loop is given as the time, and what it decides in one pass.
+//! The time that a control loop receives as input, and the decisions that it returns from one pass.
 
 use shoal_model::Timestamp;
 use shoal_model::primitives::time::ClockWatch;
 use shoal_model::store::command::StoreAction;
 use std::time::Duration;
 
-/// A wall clock that is set by more than this has jumped.
+/// A wall clock adjustment larger than this counts as a jump.
 pub const CLOCK_STEP_MAX: Duration = Duration::from_secs(1);
 
-/// If the clock is further than this behind the times that a schedule has handled, it must have
-/// been corrected, and the schedule goes back with it. Otherwise one wrong date on a leader would
-/// stop jobs and backups until that date.
+/// If the clock is more than this far behind the last time that a schedule has handled, the clock
+/// must have been corrected, and the schedule is set back too. Otherwise a leader that once had a
+/// future date would stop jobs and backups until that date.
 pub const CLOCK_SETBACK_MAX: Duration = Duration::from_secs(3_600);
 
 /// The time of a pass.
@@ -21,9 +21,9 @@ pub const CLOCK_SETBACK_MAX: Duration = Duration::from_secs(3_600);
 pub struct Moment {
     /// The wall clock: compared with stored times.
     pub wall: Timestamp,
-    /// Since the loop started, by a clock that never jumps: for waits that protect data.
+    /// Monotonic time since the loop started. Used for waits that protect data.
     pub elapsed: Duration,
-    /// Since the loop last saw the wall clock jump, in either direction.
+    /// Time since the loop last saw the wall clock jump, in either direction.
     pub since_jump: Option<Duration>,
 }
 
@@ -50,14 +50,14 @@ impl Moment {
         at.since(self.wall) > CLOCK_STEP_MAX
     }
 
-    /// The same moment, in which ages also begin anew with this leader. Its clock may differ from
-    /// its predecessor's.
+    /// Returns the same moment, except that ages are counted from this leader's start at the
+    /// earliest. Its clock may differ from the previous leader's.
     pub fn in_this_term(self) -> Self {
         Self { since_jump: self.since_jump.or(Some(self.elapsed)), ..self }
     }
 }
 
-/// For a caller that has not watched the clock, and so has to believe it.
+/// For a caller that has not monitored the clock for jumps, and so has to trust it.
 impl From<Timestamp> for Moment {
     fn from(wall: Timestamp) -> Self {
         Self { wall, elapsed: Duration::ZERO, since_jump: None }
@@ -74,7 +74,7 @@ pub struct Pass {
 }
 
 impl Pass {
-    /// Plans again after `wait`, or earlier if that was asked for already.
+    /// Schedules another pass after `wait`, unless an earlier one is already scheduled.
     pub fn wake_after(&mut self, wait: Duration) {
         self.wake_after = Some(self.wake_after.map_or(wait, |earlier| earlier.min(wait)));
     }

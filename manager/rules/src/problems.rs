@@ -26,7 +26,8 @@ const STAGING_WORDS: [&str; 10] = [
     "preview",
 ];
 
-/// Among the conditions of one cause, each of these kinds leads to later and unlisted ones.
+/// Condition kinds in causal order. Among conditions with the same cause, each kind leads to the
+/// kinds after it and to kinds that are not listed.
 const CHAIN: [Kind; 9] = [
     Kind::DiskLow,
     Kind::MeshPathBroken,
@@ -42,14 +43,15 @@ const CHAIN: [Kind; 9] = [
 /// The conditions that have one cause.
 #[derive(Debug, Clone)]
 pub struct Problem<'a> {
-    /// The condition that reports the cause. If the reader does not get that, or there is none, it
-    /// is the most important effect.
+    /// The condition that reports the cause. If there is none, or the reader can't see it, this is
+    /// the most important effect.
     pub cause: &'a Condition,
     /// The most important first.
     pub effects: Vec<&'a Condition>,
 }
 
-/// Who depends on a stack, from the most important on. It decides only the order.
+/// The importance of a stack, by who depends on it, most important first. It affects only the
+/// display order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Tier {
     Production,
@@ -63,15 +65,16 @@ impl<'a> Problem<'a> {
         once(self.cause).chain(self.effects.iter().copied())
     }
 
-    /// The severity of the problem's gravest condition.
+    /// Returns the highest severity among the problem's conditions.
     pub fn severity(&self) -> Severity {
         self.effects.iter().map(|effect| effect.severity).fold(self.cause.severity, Ord::max)
     }
 
-    /// The condition whose command is the next step. No command starts a dead machine, so there the
-    /// step is to bring back the most important service that waits for it, or the routes.
+    /// Returns the condition whose suggested command the user should run next. No command can start
+    /// a dead machine, so in that case the next step is to restore the most important service that
+    /// is waiting for the machine, or the routes.
     pub fn next_step(&self) -> &'a Condition {
-        // A critical `node_down` is about a manager that has only moved.
+        // A critical `node_down` means that a manager has only moved, not that its machine is dead.
         let is_dead = matches!(self.cause.cause, Some(Cause::NodeDown(_)))
             && (self.cause.kind, self.cause.severity) != (Kind::NodeDown, Severity::Critical);
         let waiting = [Kind::ReplicasMissing, Kind::DnsRecordStale].into_iter().find_map(|kind| {
@@ -81,8 +84,8 @@ impl<'a> Problem<'a> {
     }
 }
 
-/// Groups the conditions that one reader gets. The gravest problem comes first, and among equals
-/// production comes before staging and previews.
+/// Groups the conditions that are visible to one reader. The most severe problem comes first. At
+/// equal severity, production comes before staging and previews.
 pub fn group<'a>(
     state: &State,
     conditions: impl IntoIterator<Item = &'a Condition>,
@@ -109,7 +112,8 @@ pub fn group<'a>(
     for condition in all {
         let root = condition.cause.and_then(|cause| roots.get(&cause).copied());
         let place = condition.cause.map_or(problems.len(), |cause| {
-            // A reader who is not told of a shortage could not see what two stacks have in common.
+            // A reader who can't see the shortage's own condition would not know what two stacks
+            // have in common, so group by stack.
             let is_shortage = matches!(cause, Cause::DiskLow(_) | Cause::MemoryLow(_));
             let stack = condition.stack.as_deref().filter(|_| is_shortage && root.is_none());
             *places.entry((cause, stack)).or_insert(problems.len())
@@ -121,8 +125,8 @@ pub fn group<'a>(
             problems[place].effects.push(condition);
         }
     }
-    // A stale record is listed before other effects, but it can't stand for their cause. A reader
-    // would take a lost volume for the result of the record.
+    // A stale DNS record is listed before other effects, but must not be shown as their cause. A
+    // reader would otherwise think that the record had caused a lost volume.
     for Problem { cause, effects } in &mut problems {
         if cause.kind == Kind::DnsRecordStale
             && let Some(first) = effects.first_mut().filter(|it| it.severity == cause.severity)
@@ -133,10 +137,11 @@ pub fn group<'a>(
     problems
 }
 
-/// Whether `service` is taken to fail without `other`, a service of the same stack.
+/// Whether `service` is assumed to fail without `other`, a service in the same stack.
 ///
-/// A service without data needs its `depends_on`, and those of its stack with data. One with data
-/// needs only those that are both. So two services never suspect each other.
+/// A stateless service needs the services in its `depends_on`, and all stateful services in its
+/// stack. A stateful service needs only the stateful services in its `depends_on`. So two services
+/// are never blamed for each other's failure.
 pub fn needs(state: &State, service: &Service, other: &Service) -> bool {
     let is_declared = || {
         let stack = service.stack().and_then(|name| state.stack_by_name(name));

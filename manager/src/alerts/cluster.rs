@@ -8,7 +8,7 @@ use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, State};
 
-/// Sends receivers the conditions of the cluster. Every pass looks at all of them.
+/// Sends the cluster's conditions to receivers. Every pass examines all conditions.
 pub(crate) struct ClusterAlerts(Notifier);
 
 impl ClusterAlerts {

@@ -1,4 +1,4 @@
-//! A message as people read it: each cause once, with what follows from it and one next step. Pure.
+//! Formats an alert message for people: each cause once, with its effects and one next step. Pure.
 
 use super::sightings::key;
 use shoal_model::Timestamp;
@@ -11,19 +11,19 @@ use shoal_rules::problems::{Problem, group};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The entries of a text take about so many bytes. Discord refuses more than 2,000 characters in
-/// all.
+/// The approximate size limit for the entries of one text. Discord rejects more than 2,000
+/// characters in total.
 const TEXT_BYTES_MAX: usize = 1_500;
 /// The maximum number of bytes of one line of a text.
 const LINE_BYTES_MAX: usize = 500;
-/// The space for the line that counts the effects which did not fit.
+/// The bytes reserved for the line that counts the effects that did not fit.
 const COUNT_BYTES: usize = 20;
 
 /// The context that is used to word a message when it is sent.
 #[derive(Clone, Copy)]
 pub(super) struct Background<'a> {
     pub(super) state: &'a State,
-    /// What the receiver believes to be active, each with the cause that it was told.
+    /// The conditions that the receiver was told are active, each with the cause that was reported.
     pub(super) announced: &'a [Condition],
 }
 
@@ -39,7 +39,8 @@ pub(super) struct Entry {
 
 /// One entry for each problem that has begun or grown, and then for each that has ended or shrunk.
 ///
-/// Only the alerts themselves are quoted, because only they were made for this receiver.
+/// Log excerpts are taken only from the alerts themselves, because only those were prepared for
+/// this receiver.
 pub(super) fn entries(alerts: &[Alert], background: Background<'_>) -> Vec<Entry> {
     let state = background.state;
     let (mut begun, mut ended, mut ends) = (Vec::new(), Vec::new(), BTreeMap::new());
@@ -73,8 +74,8 @@ fn beginning(problem: &Problem<'_>, is_news: &dyn Fn(&Condition) -> bool) -> Opt
     let mut opening = Vec::new();
     if is_news(cause) {
         opening.push(format!("{word} since {since}: {}", cause.line()));
-        // The `meaning` text of a notice calls it harmless, so it is left out if the notice has
-        // graver effects.
+        // A notice's `meaning` text calls it harmless, so omit that text if the notice has more
+        // severe effects.
         if cause.severity > Severity::Notice || severity == Severity::Notice {
             opening.push(meaning(cause).to_owned());
         }
@@ -120,8 +121,8 @@ fn next_step(problem: &Problem<'_>) -> String {
     format!("Next step: {}", problem.next_step().command)
 }
 
-/// As many entries as fit. Effects get only the space that is left, so that they push out no other
-/// problem. Each line ends with a line feed.
+/// Formats as many entries as fit. Effects get only the remaining space, so that they never
+/// displace another problem. Each line ends with a line feed.
 pub(super) fn text(entries: &[Entry], escape: fn(&str) -> String) -> String {
     let line = |hostile: &String| {
         let line = escape(&printable(hostile, LINE_BYTES_MAX));

@@ -1,7 +1,7 @@
 //! A message as each kind of receiver expects it. Pure.
 //!
-//! Names, reasons, quotes, releases and commands are hostile. They reach no header, and a chat gets
-//! them only inside one block of code that they can't close.
+//! Names, reasons, log excerpts, releases and commands are untrusted input. They never go into a
+//! header, and a chat gets them only inside a single code block that they can't close.
 
 use super::digest::{self, Background};
 use http::header::{CONTENT_TYPE, HeaderName};
@@ -17,9 +17,9 @@ use std::time::Duration;
 const TITLE_KINDS_MAX: usize = 3;
 /// Alertmanager ends an alert that is not repeated within this time.
 const ALERTMANAGER_LIFE: Duration = Duration::from_secs(3600);
-/// Alertmanager shows a test for this long, which outlasts its usual wait for a group.
+/// How long Alertmanager shows a test alert. This is longer than its usual `group_wait`.
 const ALERTMANAGER_TEST_LIFE: Duration = Duration::from_secs(120);
-/// Discord's flag against previews of links.
+/// Discord's flag that suppresses link previews.
 const DISCORD_SUPPRESS_EMBEDS: u32 = 1 << 2;
 const TEST_TEXT: &str = "This is a test. Alerts of this cluster arrive here.";
 
@@ -30,13 +30,13 @@ pub(super) struct Content {
     pub(super) body: Vec<u8>,
 }
 
-/// What a message calls its cluster.
+/// How a message identifies its cluster.
 #[derive(Clone, Copy)]
 pub(super) enum Sender<'a> {
     /// A valid name that the user has chosen.
     Named(&'a str),
-    /// The beginning of the cluster's id. Programs tell clusters apart by it, but a title, which is
-    /// for people, leaves it out.
+    /// A prefix of the cluster's id. Programs use it to distinguish clusters, but titles, which are
+    /// for people, omit it.
     Id(&'a str),
 }
 
@@ -90,13 +90,13 @@ const fn ended_at(alert: &Alert) -> Option<Timestamp> {
     if let Transition::Ended { at } = alert.transition { Some(at) } else { None }
 }
 
-/// The `meaning` text of the alert's condition. It is empty if the condition has ended, because the
-/// reason then says what is well again.
+/// Returns the `meaning` text of the alert's condition. It is empty if the condition has ended,
+/// because the reason then describes the recovery.
 const fn lasting_meaning(alert: &Alert) -> &'static str {
     if ended_at(alert).is_some() { "" } else { meaning(&alert.condition) }
 }
 
-/// The severity of the gravest condition that lasts.
+/// Returns the highest severity among the conditions that are still active.
 fn gravest(alerts: &[Alert]) -> Option<Severity> {
     alerts
         .iter()
@@ -105,8 +105,8 @@ fn gravest(alerts: &[Alert]) -> Option<Severity> {
         .max()
 }
 
-/// One line of our own words, which is what a phone shows:
-/// `[shop] critical: node down; resolved: crash loop`. Each kind comes with whether it has ended.
+/// Returns the one-line title that a phone shows, with no untrusted text: `[shop] critical: node
+/// down; resolved: crash loop`. Each kind in `all` is paired with whether it has ended.
 fn title(cluster: &str, gravest: Option<Severity>, all: &[(ConditionKind, bool)]) -> String {
     let half = |word: &str, is_end: bool| {
         let mut kinds = Vec::new();
@@ -129,7 +129,7 @@ fn for_code_block(text: &str) -> String {
     text.replace('`', "'")
 }
 
-/// Slack reads `<!channel>` and `<URL|words>` in a block of code too.
+/// Slack interprets `<!channel>` and `<URL|words>` even inside a code block.
 fn for_slack(text: &str) -> String {
     for_code_block(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }

@@ -1,10 +1,10 @@
 //! Sends alerts to receivers when conditions are raised and resolved. See
 //! `docs/reference/alerts.md`.
 //!
-//! A message is stored before it is sent, and removed when the receiver has taken it, so any leader
-//! continues with the same id. A manager without a leader does the same for the lost quorum, with a
-//! file in place of Raft. Nothing else ever waits for a receiver, and no error or log line holds
-//! the path of a receiver's URL.
+//! A message is stored before it is sent, and removed once the receiver has accepted it, so any
+//! leader can retry it with the same id. A manager without a leader does the same for the lost
+//! quorum alert, using a file instead of Raft. Nothing else ever waits for a receiver, and no error
+//! or log line contains the path of a receiver's URL.
 
 mod cluster;
 mod digest;

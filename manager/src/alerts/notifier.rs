@@ -1,5 +1,4 @@
-//! Keeps the outbox of each receiver up to date, and at most one request to each receiver under
-//! way.
+//! Keeps each receiver's outbox up to date, with at most one request in flight per receiver.
 //!
 //! The caller stores the outboxes: the leader in Raft (`cluster`), and a manager without a leader
 //! in a file (`quorum`).
@@ -24,10 +23,10 @@ use tracing::{info, warn};
 /// The pauses after failed requests.
 const BACKOFF: Backoff =
     Backoff::new(Duration::from_secs(1), Duration::from_secs(60)).without_jitter();
-/// Bounds the wait that a receiver may ask for, and a wait for a time of the wall clock, which may
-/// jump.
+/// The upper limit for a delay that a receiver requests, and for a wait that depends on the wall
+/// clock, which may jump.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(600);
-/// The wait for a leader, or after an outbox could not be stored.
+/// The retry delay while there is no leader, or after an outbox could not be stored.
 pub(super) const RETRY_PERIOD: Duration = Duration::from_millis(500);
 /// Alertmanager forgets its alerts when it restarts, and expects its clients to repeat them.
 const ALERTMANAGER_PERIOD: Duration = Duration::from_secs(60);
@@ -35,12 +34,13 @@ const ALERTMANAGER_PERIOD: Duration = Duration::from_secs(60);
 /// How a request has ended. The id is that of the queue's message, if it carried one.
 type Outcome = (Option<MessageId>, Result<(), SendError>);
 
-/// In whose name a notifier sends.
+/// On whose behalf a notifier sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Sender {
-    /// The leader speaks for the cluster, so a majority must confirm it before each request.
+    /// The leader sends on behalf of the cluster, so a majority must confirm its leadership before
+    /// each request.
     Leader,
-    /// A manager speaks for itself.
+    /// A manager sends on its own behalf.
     Manager,
 }
 
@@ -58,7 +58,8 @@ pub(super) struct Notifier {
 /// The state of the requests to one receiver. A new leader may forget all of this.
 #[derive(Default)]
 struct Delivery {
-    /// Kept until it is stored, so that a message which was taken is not sent again.
+    /// The last request's outcome. It is kept until it is stored, so that an accepted message is
+    /// not sent again.
     outcome: Option<Outcome>,
     started_at: Option<Instant>,
     failures: u32,
@@ -193,8 +194,8 @@ impl Notifier {
         let request = send(state, &receiver.spec, &message, at);
         let consensus = (self.sender == Sender::Leader).then(|| self.context.consensus.clone());
         let request = async move {
-            // A leader that is cut off must not repeat its successor's messages, nor send the
-            // heartbeat of a healthy cluster.
+            // A partitioned leader must not repeat its successor's messages, or send the heartbeat
+            // that signals a healthy cluster.
             while let Some(consensus) = &consensus
                 && consensus.read_barrier().await.is_err()
             {

@@ -1,4 +1,4 @@
-//! Decides what is sent to a receiver, and records what it has taken. Pure.
+//! Decides what is sent to a receiver, and records what the receiver has accepted. Pure.
 
 use super::send::SendError;
 use super::sightings::{Key, Sightings, key};
@@ -21,15 +21,15 @@ pub(super) const ANNOUNCED_MAX: usize = 300;
 /// How many of the `ANNOUNCED_MAX` places for active conditions are reserved for critical ones.
 pub(super) const ANNOUNCED_CRITICAL_RESERVE: usize = 100;
 /// The maximum number of alerts in a receiver's queue. When the queue is full, a change is sent
-/// only if it still holds once there is space.
+/// only if it still applies once there is space.
 const QUEUED_ALERTS_MAX: usize = 300;
 pub(super) const QUEUED_MESSAGES_MAX: usize = 32;
-/// A message that the receiver calls invalid holds up later ones only until it is this old.
+/// A message that the receiver rejects as invalid blocks later messages only until it is this old.
 const REJECTED_AGE_MAX: Duration = Duration::from_secs(600);
 
 /// The inputs that are the same for all receivers in one pass.
 pub(super) struct Inputs<'a> {
-    /// The cluster's state, from which an alert about an ended condition tells what is well again.
+    /// The cluster's state. An alert for an ended condition uses it to describe the recovery.
     pub(super) state: &'a State,
     pub(super) conditions: BTreeMap<Key, &'a Condition>,
     pub(super) silences: Vec<&'a Silence>,
@@ -38,7 +38,7 @@ pub(super) struct Inputs<'a> {
     pub(super) now: Timestamp,
 }
 
-/// Queues a message if one is due. Returns the time after which another may be, even if nothing
+/// Queues a message if one is due. Returns the time after which another may be due, even if nothing
 /// changes.
 pub(super) fn compose(
     outbox: &mut Outbox,
@@ -68,8 +68,8 @@ pub(super) fn compose(
     let mut alerts: Vec<_> = (changes.iter().take(QUEUED_ALERTS_MAX - queued))
         .map(|change| change.alert(inputs.state))
         .collect();
-    // Whoever reads a chat has no right in the cluster. Without its quote, a condition holds no
-    // password.
+    // Chat readers have no permissions in the cluster, so remove the log excerpts. Without them, a
+    // condition contains no password.
     for alert in alerts.iter_mut().filter(|_| !spec.gets_quotes) {
         alert.condition = alert.condition.clone().without_quote();
     }
@@ -80,8 +80,8 @@ pub(super) fn compose(
     Some(spec.period)
 }
 
-/// Records how a request has ended. `sent` is `None` for one that carried no message of the queue.
-/// Repeating this changes nothing.
+/// Records the outcome of a request. `sent` is `None` if the request carried no queued message.
+/// Idempotent.
 pub(super) fn settle(
     outbox: &mut Outbox,
     sent: Option<MessageId>,
@@ -106,7 +106,7 @@ pub(super) fn settle(
 }
 
 /// Drops the first message. The conditions that only this message announced are sent again if they
-/// last.
+/// are still active.
 fn give_up_first(outbox: &mut Outbox) {
     let mut alerts = outbox.queue.remove(0).alerts;
     alerts.retain(|alert| !matches!(alert.transition, Transition::Ended { .. }));
@@ -157,7 +157,8 @@ fn changes<'a>(outbox: &'a Outbox, spec: &ReceiverSpec, inputs: &Inputs<'a>) -> 
         let due_in = spec.period.saturating_sub(lasted).max(silent_for);
         changes.push(Change { condition, transition, due_in, is_silenced: !silent_for.is_zero() });
     }
-    // No silence covers an end, or the receiver would believe that the condition goes on.
+    // A silence never suppresses the end of a condition, or the receiver would believe that it is
+    // still active.
     for (key, condition) in announced {
         let (gone_for, needed) = inputs.sightings.absence(key, spec.period);
         let at = Timestamp(inputs.now.0.saturating_sub(Timestamp::from_unix(gone_for).0));

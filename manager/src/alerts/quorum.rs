@@ -1,7 +1,7 @@
 //! Every manager's alerts about a lost quorum.
 //!
-//! They are needed exactly when there is no leader and Raft takes no write. So this is not one of
-//! the leader's loops, and it keeps its outboxes in a file.
+//! These alerts are needed exactly when there is no leader and Raft accepts no writes. So this is
+//! not one of the leader's loops, and it keeps its outboxes in a file.
 
 use super::notifier::{Notifier, RETRY_PERIOD, Sender, WAIT_MAX};
 use crate::context::Context;
@@ -22,8 +22,8 @@ use std::time::Duration;
 /// alert after a restart.
 pub(crate) const FILE_NAME: &str = "alerts";
 
-/// A disk that hangs may be why the quorum is lost, so the alert waits no longer than this for that
-/// file.
+/// The maximum time that an alert waits for the outbox file to be written. A hung disk may be why
+/// the quorum is lost.
 const WRITE_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Sends receivers the condition `quorum_lost` of one manager.
@@ -71,7 +71,7 @@ impl QuorumAlerts {
         }
     }
 
-    /// Does what is due, and returns the time until more is.
+    /// Does the work that is due, and returns the time until more is due.
     async fn pass(&mut self, notifier: &mut Notifier) -> Option<Duration> {
         let Some((state, lost)) = self.read() else { return Some(RETRY_PERIOD) };
         let stored = |receiver: &Receiver| {
@@ -93,8 +93,8 @@ impl QuorumAlerts {
         Some(Duration::ZERO)
     }
 
-    /// The state with the receivers and silences, and the condition if this manager has it. `None`
-    /// while it does not know yet whether the quorum is back.
+    /// Returns the state, which has the receivers and silences, and the `quorum_lost` condition if
+    /// this manager has it. `None` while the manager does not know yet whether the quorum is back.
     fn read(&self) -> Option<(Arc<State>, Option<Condition>)> {
         let view = self.context.store.view();
         let lost = self.context.lost_quorum.borrow().clone();

@@ -24,8 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const CLUSTER_ID_CHARS: usize = 12;
 const CAUSE_CHARS_MAX: usize = 200;
 
-/// Why a receiver did not take a request. It holds neither the URL's path nor the answer's body,
-/// which may repeat it.
+/// Why a receiver did not accept a request. It contains neither the URL's path nor the response
+/// body, which may repeat that path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     #[error("it answers `{status}`")]
@@ -37,12 +37,13 @@ pub enum SendError {
 }
 
 impl SendError {
-    /// Whether the receiver may take another message although it refuses this one.
+    /// Whether the error concerns only this message's content, so that the receiver may accept
+    /// another message.
     pub(super) fn is_about_content(&self) -> bool {
         matches!(self, Self::Status { status, .. } if matches!(status.as_u16(), 400 | 413 | 422))
     }
 
-    /// The wait that the receiver has asked for, without a bound.
+    /// Returns the retry delay that the receiver has requested, without applying a limit.
     pub(super) fn retry_after(&self) -> Option<Duration> {
         if let Self::Status { retry_after, .. } = self { *retry_after } else { None }
     }
@@ -50,15 +51,16 @@ impl SendError {
 
 impl From<RequestError> for SendError {
     fn from(err: RequestError) -> Self {
-        // The outermost error of a connection names the path, and those in between only name the
-        // libraries' layers.
+        // Use the innermost error. The outermost one contains the URL's path, and the others only
+        // name library layers.
         let innermost = std::iter::successors(err.source(), |&cause| cause.source()).last();
         let cause = innermost.map_or_else(|| "its URL is not valid".to_owned(), chain);
         Self::Connection { cause: printable(&cause, CAUSE_CHARS_MAX) }
     }
 }
 
-/// Sends `message` once, and follows no redirect. A heartbeat gets a `GET` without it.
+/// Sends `message` once, without following redirects. A heartbeat receiver gets a `GET` without the
+/// message.
 pub(crate) fn send(
     state: &State,
     spec: &ReceiverSpec,
@@ -68,7 +70,7 @@ pub(crate) fn send(
     let mut id = state.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
     id.truncate(CLUSTER_ID_CHARS);
     let sender = spec.cluster.as_deref().map_or(Sender::Id(&id), Sender::Named);
-    // A leader of 0.1.0 may have queued the message with its quotes.
+    // A leader running 0.1.0 may have queued the message with its log excerpts.
     let mut message = message.clone();
     for alert in message.alerts.iter_mut().filter(|_| !spec.gets_quotes) {
         alert.condition = alert.condition.clone().without_quote();
@@ -83,7 +85,7 @@ pub(crate) fn send(
 /// Posts `body` once to a URL, signed with a key as an alert is. `id` is the same in every attempt.
 ///
 /// # Errors
-/// The receiver did not take it.
+/// The receiver did not accept the request.
 pub fn post_signed(
     url_and_key: (&str, &[u8]),
     id: String,
@@ -123,8 +125,8 @@ pub(super) fn signature(key: &[u8], id: &str, seconds: &str, body: &[u8]) -> Str
 async fn request(url: &str, method: Method, content: Content) -> Result<(), SendError> {
     let url = shoal_http::parse_url(url)?;
     let proxies = (!shoal_http::is_loopback(&url)).then(Proxies::default);
-    // A new client reads the machine's CAs from disk, so one that was installed since counts at
-    // once.
+    // A new client reads the machine's CA certificates from disk, so a newly installed CA takes
+    // effect immediately.
     let client = shoal_spawn::spawn_blocking(move || {
         Client::new(Trust::Authorities(Vec::new()), None, proxies.as_ref())
     });

@@ -6,11 +6,12 @@ use shoal_model::monitoring::condition::{Condition, ConditionKind, Severity, Sub
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A condition that has been gone for this long is forgotten. No wait for an end is longer.
+/// A condition that has been resolved for this long is forgotten. No wait before reporting a
+/// resolution is longer.
 const MEMORY: Duration = Duration::from_secs(3600);
 /// A condition flaps once it has returned this often without being forgotten.
 const FLAPPING_RETURNS_MIN: u32 = 2;
-/// The end of a condition that flaps waits this many times as long as another.
+/// The resolution of a flapping condition is delayed by this multiple of the normal wait.
 const FLAPPING_FACTOR: u32 = 20;
 
 /// Identifies a condition.
@@ -20,8 +21,8 @@ pub(super) const fn key(condition: &Condition) -> Key {
     (condition.kind, condition.subject)
 }
 
-/// The conditions of the last look, with their recent past. All times here are by a clock that
-/// never jumps.
+/// The conditions at the last check, with their recent history. All times here are by a monotonic
+/// clock.
 #[derive(Debug, Default)]
 pub(super) struct Sightings {
     first_at: Option<Timestamp>,
@@ -54,8 +55,8 @@ impl Sightings {
             let sighting = self.all.entry(*key).or_default();
             let has_returned = sighting.gone_at.take().is_some();
             sighting.returns = sighting.returns.saturating_add(has_returned.into());
-            // The time under the last leader counts, or leaders that change quickly would never
-            // send anything.
+            // Count the time under the previous leader too. Otherwise frequent leader changes would
+            // prevent any alert from being sent.
             let at = match (is_first, sighting.reached_at.is_empty()) {
                 (true, _) => condition.since.min(now),
                 // The grace period before the condition was stored counts too, so that it is not
@@ -81,8 +82,8 @@ impl Sightings {
         Some(self.now.since(*self.all.get(&key)?.reached_at.get(&severity)?))
     }
 
-    /// How long a condition has been gone, and how long it must be until a receiver with this
-    /// `wait` is told.
+    /// Returns how long a condition has been resolved, and how long it must stay resolved before a
+    /// receiver with this `wait` is notified.
     pub(super) fn absence(&self, key: Key, wait: Duration) -> (Duration, Duration) {
         let sighting = self.all.get(&key);
         let gone_at =

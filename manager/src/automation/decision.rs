@@ -1,22 +1,22 @@
-//! From the loads of a service's tasks to its number of replicas. Pure: the time is an argument.
+//! Computes a service's replica count from its tasks' loads. Pure: the time is an argument.
 //!
-//! The rule is that of Kubernetes. The replicas that are needed are the total use divided by the
-//! target for one. A task without a measurement counts as idle for a rise, and as being at its
-//! target for a fall, so it causes neither.
+//! The formula is the one that Kubernetes uses: the replicas needed are the total usage divided by
+//! the target per replica. A task without a measurement counts as idle when scaling up, and as
+//! exactly on target when scaling down, so it causes neither.
 //!
-//! Memory differs from the CPU in that each task needs some without any load. More tasks don't make
-//! that part smaller.
+//! Unlike CPU, each task needs some memory even without load. Adding tasks doesn't reduce that
+//! baseline.
 
 use shoal_model::primitives::resources::ResourceRequirements;
 use shoal_model::service::automation::{Autoscale, TaskLoad};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The count stays while the use is within this share of its target.
+/// The replica count doesn't change while usage is within this percentage of its target.
 const TOLERANCE_PERCENT: u128 = 10;
 
-/// A worker's task counts for at most this many times the target, unless a task on another node is
-/// as busy.
+/// The usage of a task on a worker node is capped at this multiple of the target, unless a task on
+/// another node is equally busy.
 const UNCONFIRMED_FACTOR_MAX: u64 = 2;
 
 /// A task that uses less than this does no work that another replica could take over. 1,000 is one
@@ -34,7 +34,7 @@ pub(super) struct Report {
 
 /// What the leader knows of a service at one moment.
 pub(super) struct Round<'a> {
-    /// By a clock that never jumps.
+    /// The time of the round, by a monotonic clock.
     pub(super) at: Duration,
     pub(super) replicas: u64,
     pub(super) spec_version: u64,
@@ -58,12 +58,13 @@ pub(super) struct Scaler {
     /// time. An entry is dropped once a later one is at least as high, so the first is the highest.
     /// Empty before the first round.
     needs: VecDeque<(Duration, u64)>,
-    /// A version of the tasks' spec, and the least memory that a task has needed since that came.
+    /// A version of the task spec, and the lowest memory usage of any task since that version was
+    /// deployed.
     least_memory: Option<(u64, u64)>,
     is_memory_target_too_low: bool,
 }
 
-/// The use of one resource, and what follows from it.
+/// The usage of one resource, and the replica count that it requires.
 struct Demand {
     name: &'static str,
     /// The mean use, as the nodes have reported it.
@@ -78,8 +79,8 @@ struct Demand {
 struct Resource {
     name: &'static str,
     read: fn(&TaskLoad) -> u64,
-    /// Whether a task beyond the replicas, such as a canary, only takes a part of what the others
-    /// would use.
+    /// Whether an extra task, such as a canary, only takes over part of the replicas' usage instead
+    /// of adding to it.
     is_shared_out: bool,
 }
 
@@ -141,8 +142,8 @@ impl Scaler {
         Some(Scale { replicas, reason: format!("scaled from {present} to {replicas}: {why}") })
     }
 
-    /// Withholds a rise in replicas for memory if the tasks are idle and were never below the
-    /// memory target. Such tasks would all be above the target at any count.
+    /// Suppresses scaling up for memory if the tasks are idle and were never below the memory
+    /// target. Such tasks would all be above the target at any replica count.
     fn without_futile_rise(&mut self, demand: Demand, round: &Round<'_>) -> Demand {
         let loads = || round.reports.iter().flat_map(|report| &report.loads);
         let earlier = self.least_memory.filter(|(version, _)| *version == round.spec_version);
@@ -157,7 +158,7 @@ impl Scaler {
         Demand { replicas, ..demand }
     }
 
-    /// Adds a need, and returns the highest one within the delay.
+    /// Records a needed replica count, and returns the highest one within the scale-down delay.
     fn remember(&mut self, at: Duration, need: u64) -> u64 {
         let delay = self.settings.down_delay();
         self.needs.retain(|&(then, earlier)| earlier > need && at.saturating_sub(then) < delay);

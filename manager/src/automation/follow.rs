@@ -1,8 +1,8 @@
 //! Automatic image updates for one service: queries its registry, and starts an ordinary update
 //! when the tag's digest has changed.
 //!
-//! Only registries are asked. An image that a node has made is never taken, so no node can start an
-//! update.
+//! Only registries are queried. An image that a node has built is never used, so no node can
+//! trigger an update.
 
 use super::notes::{self, Field, News};
 use super::sources::Sources;
@@ -26,19 +26,20 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// The longest time for all questions of one look at a tag.
+/// The timeout for one tag lookup, including all its registry requests.
 const LOOKUP_MAX: Duration = Duration::from_secs(60);
 /// The longest time for which a lookup counts against the limit of concurrent lookups. A slower one
 /// goes on, but lets the next one start.
 const TURN_TIME_MAX: Duration = Duration::from_secs(2);
-/// The longest wait before a service that was busy is looked at again. That asks no registry.
+/// The longest wait before a service that was busy is checked again. That check doesn't query a
+/// registry.
 const BUSY_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Failures in a row after which the user is told. A single one is usual.
+/// The number of consecutive failures after which the user is notified. A single failure is normal.
 const FAILURES_TOLD: u32 = 2;
 
 const NOTE: Field = |it| &mut it.following;
 
-/// What a look at the tag has found.
+/// The result of a tag lookup.
 enum Found {
     /// The service is to stay as it is.
     Nothing(News),
@@ -94,8 +95,8 @@ pub(super) async fn run(
     }
 }
 
-/// Holds `turn` only for the start of a slow lookup. The services of one silent registry would
-/// otherwise keep all others waiting for an hour.
+/// Holds the permit `turn` only for the first part of a slow lookup. Otherwise the services of one
+/// unresponsive registry would keep all others waiting for an hour.
 async fn in_turn<T>(turn: impl Send, lookup: impl Future<Output = T>) -> T {
     let mut lookup = std::pin::pin!(lookup);
     if let Ok(found) = tokio::time::timeout(TURN_TIME_MAX, &mut lookup).await {
@@ -105,8 +106,8 @@ async fn in_turn<T>(turn: impl Send, lookup: impl Future<Output = T>) -> T {
     lookup.await
 }
 
-/// The service, unless an update or a deployment is under way, or the user holds one. An update
-/// that has failed is no obstacle, because the next image may be the correction.
+/// Returns the service, unless an update or a deployment is in progress or was paused by the user.
+/// A failed update is no obstacle, because the next image may contain the fix.
 fn at_rest(state: &State, id: ServiceId) -> Option<Arc<Service>> {
     let service = state.service(id).filter(|service| !service.pending_delete)?;
     let is_busy = service.update_status.as_ref().is_some_and(|status| {
@@ -120,7 +121,7 @@ fn at_rest(state: &State, id: ServiceId) -> Option<Arc<Service>> {
     (!is_busy && !is_deployed).then(|| Arc::clone(service))
 }
 
-/// Why the tag of a service can't be followed now.
+/// Why a service's image can't be updated automatically now.
 #[derive(Debug, thiserror::Error)]
 enum FollowError {
     #[error(transparent)]
@@ -164,8 +165,8 @@ async fn look(registries: &dyn Registries, service: &Service) -> Result<Found, F
         );
         return Ok(Found::Nothing(News::Fact(text)));
     }
-    // An image that was built in the cluster has a name of Docker Hub too, and that may belong to a
-    // third party.
+    // The name of an image that was built in the cluster is also a valid Docker Hub name, which may
+    // belong to a third party.
     if name.registry() == "docker.io" {
         let unknown = FollowError::NotFromHub { tag: tag.clone(), service: spec.name.clone() };
         let Some(own) = running.digest() else { return Err(unknown) };
@@ -203,8 +204,8 @@ async fn confirm(
     })
 }
 
-/// Those of the service's platforms that the image has. None is added, because the user may have
-/// chosen them.
+/// Returns the service's platforms that the image supports. No platform is added, because the user
+/// may have chosen them.
 fn narrowed(own: &[Platform], mut offered: Vec<Platform>) -> Option<Vec<Platform>> {
     // An index lists its attestations under this platform.
     offered.retain(|platform| platform.os != "unknown");
@@ -245,8 +246,8 @@ async fn update(
                 // This update is no deployment by a user, so the service keeps its stored defaults.
                 // A service from 0.1.0 is thus updated as it always was.
                 service.defaults = stored.defaults;
-                // A tag that returns to an earlier image rolls nothing back, so it may move forward
-                // again.
+                // A tag that returns to an earlier image doesn't count as a rollback, so the tag
+                // may move forward again.
                 service.automation.rolled_back.clone_from(&stored.automation.rolled_back);
                 let text = format!("the tag has moved, and an update to `{image}` was started");
                 service.automation.following = Some(Note::new(now, &text, false));

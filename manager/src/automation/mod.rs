@@ -1,11 +1,12 @@
 //! Autoscaling and automatic image updates.
 //!
-//! Each such setting of a service has a job of its own on the leader, so a slow node or registry
-//! delays no other service. What must outlive a leader is in the service.
+//! On the leader, each of these settings has a separate job for each service, so a slow node or
+//! registry delays no other service. State that must survive a leader change is stored in the
+//! service.
 //!
 //! * `decision`: from loads to a number of replicas. Pure.
-//! * `scale`, `follow`: the two loops. `sources`: what they ask of nodes and registries.
-//! * `notes`: how they tell the user.
+//! * `scale`, `follow`: the two loops. `sources`: their queries to nodes and registries.
+//! * `notes`: how the loops report to the user.
 
 mod decision;
 mod follow;

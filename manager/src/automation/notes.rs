@@ -8,14 +8,14 @@ use shoal_rules::service::written;
 use shoal_store::State;
 use std::time::Duration;
 
-/// The least time before one problem replaces another. A registry may word each of its errors
-/// differently.
+/// The minimum time before one problem note replaces another. A registry may word each of its
+/// errors differently.
 const PROBLEM_PAUSE: Duration = Duration::from_secs(600);
 
 /// Where a loop keeps its note.
 pub(super) type Field = fn(&mut Automation) -> &mut Option<Note>;
 
-/// What a loop has to say when it changes nothing.
+/// What a loop reports when it changes nothing.
 pub(super) enum News {
     /// All is well. That is only worth a note after a problem.
     Fine(String),

@@ -1,4 +1,5 @@
-//! The autoscaler of one service: asks the nodes of its tasks, decides, and writes the count.
+//! The autoscaler of one service: queries its tasks' nodes, computes the replica count, and stores
+//! it.
 
 use super::decision::{Report, Round, Scale, Scaler};
 use super::notes::{self, Field, News};
@@ -157,7 +158,8 @@ fn measurable(
 ) -> BTreeMap<NodeId, WarmTasks> {
     let mut by_node = BTreeMap::<_, WarmTasks>::new();
     for task in state.tasks_by_service(service.id) {
-        // A task changes when it begins to serve, and again when its container is restarted.
+        // A task's record changes when it starts serving, and again when its container is
+        // restarted.
         let Some(warm_for) = now.since(task.serving_since()).checked_sub(warm_up) else { continue };
         let counts = task.desired == TaskState::Running && serves(state, task);
         if let Some(node_id) = task.node_id.filter(|_| counts) {
@@ -194,8 +196,8 @@ async fn ask(nodes: &Nodes, state: &State, tasks: BTreeMap<NodeId, WarmTasks>) -
 
 /// Writes the count, unless the service has changed since it was `measured`.
 ///
-/// This is no update: it makes no version, resumes nothing, and leaves the spec of a rollback in
-/// place.
+/// This is not an update: it creates no version, resumes nothing, and keeps the spec for a
+/// rollback.
 async fn write(context: &Context, measured: &Service, scale: &Scale) -> Result<(), Failure> {
     let decide = |state: &State| {
         let same = state

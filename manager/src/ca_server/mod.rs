@@ -1,9 +1,9 @@
 //! The certificate authority of the cluster: joining, re-admission, renewal.
 //!
-//! The leader hands a certificate out after everything that it rests on is committed: the use of
-//! the token, the node object, its role. Any other manager passes a request on, once. A node is its
-//! key: re-admission and renewal find the node by the key that signed the request, and a node that
-//! was removed gets nothing.
+//! The leader returns a certificate only after everything that it depends on is committed: the use
+//! of the token, the node object, and its role. Any other manager forwards the request, at most
+//! once. A node is identified by its key: re-admission and renewal find the node by the key that
+//! signed the request, and a removed node gets no certificate.
 
 #[cfg(test)]
 mod tests;
@@ -31,7 +31,7 @@ use shoal_transport::{CallError, Connector, Expect, Peer, RpcStream, StreamError
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the leader may take for a certificate that another manager passes on the request for.
+/// The timeout for a certificate request that another manager forwards to the leader.
 const FORWARD_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Issues certificates.
@@ -68,8 +68,8 @@ impl CaServer {
         stream.reply(&answer).await
     }
 
-    /// Serves [`Method::Readmit`] and [`Method::RenewCertificate`]: both prove the key, and the key
-    /// is the node.
+    /// Serves [`Method::Readmit`] and [`Method::RenewCertificate`]. Both prove possession of the
+    /// key, which identifies the node.
     ///
     /// # Errors
     /// The stream broke; the caller is gone.
@@ -89,9 +89,9 @@ impl CaServer {
         stream.reply(&answer).await
     }
 
-    /// Where a request of `peer` is executed. A request from another manager was already forwarded
-    /// and makes no second hop. A manager's own renewal looks the same, and is passed on if this
-    /// manager does not lead.
+    /// Decides where a request from `peer` is executed. A request from another manager was already
+    /// forwarded, and is not forwarded again. A manager's own renewal looks the same, but is
+    /// forwarded if this manager is not the leader.
     fn next_hop(&self, peer: &Peer) -> Hop {
         let current = self.context.consensus.leadership().borrow().clone();
         match current {
@@ -136,8 +136,8 @@ impl CaServer {
 
     /// Exchanges a token for a node object and its first certificate.
     ///
-    /// The certificate is signed first and sent last, so a failure of the CA leaves no node behind
-    /// and uses no token up.
+    /// The certificate is signed first and sent last, so a CA failure neither leaves a node behind
+    /// nor uses up a token.
     pub(crate) async fn join(&self, request: &JoinRequest) -> Result<CertificateResponse, Failure> {
         let state = self.context.fresh_view().await?;
         let signing_request = parse_request(&request.signing_request_der)?;
@@ -148,8 +148,8 @@ impl CaServer {
         if subject.node_id != new_id {
             return Ok(signed);
         }
-        // An external CA takes its time: the token may have changed, or another attempt may have
-        // been faster.
+        // An external CA can be slow. Meanwhile the token may have changed, or another attempt may
+        // have finished.
         let state = self.context.store.view();
         let subject = admit(&state, request, digest, new_id, self.context.clock.now())?;
         if subject.node_id != new_id {
@@ -237,9 +237,9 @@ impl CaServer {
         self.issue(&state, &subject, &signing_request).await
     }
 
-    /// A new certificate for this manager out of its own store, for when its old one has expired
-    /// and no manager can be asked: a cluster that was switched off for longer than certificates
-    /// live has no manager with a good one.
+    /// Issues a certificate for this manager from its own store, when its old one has expired and
+    /// no other manager can be asked. This happens when a cluster was powered off for longer than
+    /// the certificate lifetime, so that no manager has a valid one.
     ///
     /// This grants no new rights: anyone with this store has the CA's key, or an external CA
     /// decides. The store may lag behind the node, so the caller names the root to sign with.
@@ -296,7 +296,7 @@ fn admit(
     new_id: NodeId,
     now: Timestamp,
 ) -> Result<Subject, Failure> {
-    // The request is a claim, so a new field needs a rule. Only the key's digest and the
+    // The request is untrusted, so every new field needs validation. Only the key's digest and the
     // availability are stored.
     let JoinRequest { secret, signing_request_der: _, availability: _, feature_level_max } =
         request;
@@ -306,8 +306,8 @@ fn admit(
         return Err(Failure::new(ErrorCode::FailedPrecondition, reason));
     }
     let (node_id, role) = match state.node_by_key(digest) {
-        // An earlier attempt has used the token, and ended before the node was in place: the same
-        // key is the same node.
+        // An earlier attempt used the token, but ended before the node had finished joining. The
+        // same key means the same node.
         Some(known) => (known.id, role_now(known)),
         None => {
             usable?;

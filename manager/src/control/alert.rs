@@ -1,4 +1,5 @@
-//! The receivers of alerts, and silences. No answer holds a key, or more of a URL than its server.
+//! Alert receivers and silences. No response contains a key, or any part of a URL other than its
+//! server.
 
 use super::handler::{Call, Handler};
 use crate::alerts::send;

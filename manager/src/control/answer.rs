@@ -1,4 +1,4 @@
-//! Answers: one frame, or a list. A list from another manager comes in pages.
+//! Responses: a single frame, or a list. A list from another manager arrives in pages.
 
 use shoal_model::control::ControlResponse;
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -9,7 +9,7 @@ use shoal_transport::{RpcStream, StreamError};
 pub enum Answer {
     /// Produced locally: the unsent responses.
     Local(std::vec::IntoIter<ControlResponse>),
-    /// Passed through from the leader: the frame that has come, then the rest.
+    /// Forwarded from the leader: the frame that has already arrived, then the rest.
     Remote {
         /// The frame that is sent next.
         next: Option<ControlResponse>,

@@ -1,4 +1,4 @@
-//! Certificates and their settings. No answer holds a key.
+//! Certificates and their settings. No response contains a key.
 
 use super::handler::{Call, Handler};
 use crate::ingress::certificates::{check_settings, issuers_write, rotate};

@@ -55,8 +55,8 @@ impl Handler for CreateJoinToken {
     }
 }
 
-/// A rotation can't be taken back, so the services of the next root must first sign a certificate
-/// that nobody keeps. So must a changed list of services.
+/// A root rotation can't be undone, so the next root's external CAs must first sign a throwaway
+/// certificate. The same test applies when the list of external CAs changes.
 async fn try_next_root(
     context: &Context,
     stored: &Cluster,

@@ -1,5 +1,5 @@
-//! The policy and the records of the backups of the cluster's own state. The leader's daemon makes
-//! them.
+//! The policy and the records for backups of the cluster's own state. The leader's daemon takes the
+//! backups.
 
 use super::handler::{Call, Handler};
 use shoal_model::Cluster;

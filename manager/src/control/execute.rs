@@ -163,7 +163,7 @@ impl Context {
     }
 }
 
-/// Whether the request chooses a node, or foretells such a choice.
+/// Whether the request chooses a node, or predicts such a choice.
 const fn looks_for_capacity(request: &ControlRequest) -> bool {
     matches!(
         request,

@@ -44,7 +44,7 @@ impl Handler for ExplainService {
         let score = context.analysis_results.scores.borrow().get(&id).copied();
         let requests = explain_requests(state, service, score, context.clock.now());
         let platforms = platforms::explain(state, &service.spec);
-        // The line about an update says what that waits for.
+        // The update's own line already says what the update is waiting for.
         let wait = group_waits::wait_of(state, service, context.clock.now().into());
         let wait = wait.filter(|it| !it.is_of_update()).map(|it| it.describe(state).to_string());
         for line in wait.into_iter().chain(placement).chain(platforms).chain(requests).chain(routes)
@@ -55,8 +55,8 @@ impl Handler for ExplainService {
     }
 }
 
-/// What the requests say about the release. `score` has the numbers so far, while the proxies are
-/// surveyed.
+/// Explains the result of release analysis. `score` has the counts so far, while the proxies are
+/// being polled.
 fn explain_requests(
     state: &State,
     service: &Service,
@@ -163,8 +163,8 @@ fn explain(state: &State, service: &Service, is_admin: bool, now: Timestamp) -> 
     Explanation { summary, tasks }
 }
 
-/// What a failover would lose, for each of the task's volumes whose primary node is unreachable. A
-/// stored refusal can't say that, as it changes with time.
+/// Describes what a failover would lose, for each of the task's volumes whose primary node is
+/// unreachable. This changes with time, so it can't be part of a stored refusal.
 fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
     let bound = state
         .volumes_bound_to(slot_of(task))
@@ -194,8 +194,8 @@ fn best_copies(state: &State, task: &Task, now: Timestamp) -> Vec<String> {
     notes.collect()
 }
 
-/// The advice for the first of the explained tasks that has the service's newest spec. An update's
-/// own advice begins with it, so that clients can show it only once.
+/// Returns the suggested fix for the first explained task that has the service's newest spec. An
+/// update's own advice starts with the same text, so that clients can show it only once.
 fn fix_of_new_task<'a>(
     state: &State,
     service: &Service,
@@ -206,7 +206,8 @@ fn fix_of_new_task<'a>(
     Some(&found.fix)
 }
 
-/// How the canary stands, if there is one. A promotion is offered only while its tasks are well.
+/// Explains the canary's status, if there is a canary. A promotion is suggested only while its
+/// tasks are healthy.
 fn explain_canary(state: &State, service: &Service, tasks: &[TaskExplanation]) -> Option<String> {
     let status = service.update_status.as_ref().filter(|_| !service.pending_delete)?;
     let versions = progress::versions(state, service, &BTreeMap::new());
@@ -257,7 +258,7 @@ fn explain_update(
         };
         return Some(format!("{}\n  to fix: {fix}{undo}", status.message));
     }
-    // A rollback that requests have caused has a line with their numbers.
+    // A rollback that release analysis caused has its own line, with the request counts.
     if status.state == UpdateState::RollbackCompleted && status.score.is_none() {
         return Some(format!("it runs its previous version again ({})", status.message));
     }
@@ -302,8 +303,8 @@ fn explain_update(
     })
 }
 
-/// The services of a deployment that has failed go back together, as the deployment's own report
-/// advises.
+/// Returns the rollback command. The services of a failed deployment are rolled back together, as
+/// the deployment's own report advises.
 fn undo_command(state: &State, service: &Service) -> String {
     let stack = service.stack().and_then(|name| state.stack_by_name(name));
     match stack.filter(|stack| stack.current.state == DeploymentState::Failed) {
@@ -353,7 +354,7 @@ fn summary(state: &State, service: &Service, misplaced: usize, now: Timestamp) -
     format!("service `{name}`: {wanted}{state}")
 }
 
-/// The task of each slot that counts: the newest one that is wanted, else the newest one.
+/// Returns the representative task of each slot: the newest wanted task, or else the newest task.
 fn newest_of_slots<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
     let mut slots: BTreeMap<_, &Task> = BTreeMap::new();
     for task in state.tasks_by_service(service.id) {
@@ -379,12 +380,13 @@ fn is_fine(state: &State, task: &Task) -> bool {
         || (unwanted && task.status.state.is_terminal())
 }
 
-/// The last report of a node that has fallen silent proves nothing.
+/// The last report from an unreachable node proves nothing.
 fn is_known_to_serve(state: &State, task: &Task) -> bool {
     serves(state, task) && unreachable_node(state, task).is_none()
 }
 
-/// Why a global service has no task at all: no node fits, so that there is none to explain.
+/// Explains why a global service has no task at all: no node is eligible, so there is no task to
+/// explain.
 fn explain_absence(state: &State, service: &Service) -> Option<TaskExplanation> {
     let is_wanted = |task: &std::sync::Arc<Task>| task.desired <= TaskState::Running;
     let has_task = state.tasks_by_service(service.id).any(is_wanted);
@@ -481,7 +483,7 @@ fn explain_task(
     explanation
 }
 
-/// Adds the kill of one of its children to what a task does now.
+/// Adds the out-of-memory kill of a child process to the task's explanation.
 fn explain_kill(task: &Task, kill: MemoryKill, explanation: &mut TaskExplanation) {
     let reason = memory_kills::lost_process(task, kill);
     explanation.recovered = task.status.ready;
@@ -490,7 +492,7 @@ fn explain_kill(task: &Task, kill: MemoryKill, explanation: &mut TaskExplanation
         if task.status.ready { reason } else { format!("{reason}; now {}", explanation.reason) };
 }
 
-/// Adds the crashes of a task that is still wanted to what it does now.
+/// Adds the crashes of a task that is still wanted to its explanation.
 fn explain_crashes(task: &Task, account: Account, explanation: &mut TaskExplanation) {
     let Account { reason, fix, is_loop, last_at } = account;
     explanation.recovered = task.status.ready && !is_loop;
@@ -582,7 +584,8 @@ fn is_between_containers(task: &Task) -> bool {
     task.status.container.as_ref().is_some_and(|container| container.pid == 0)
 }
 
-/// A task without a node: no node takes it, or it has only just been made.
+/// Explains a task without a node: either no node is eligible, or the task has only just been
+/// created.
 fn explain_waiting(state: &State, task: &Task, explanation: &mut TaskExplanation) {
     let fitting = explanation.nodes.iter().any(|node| node.refusals.is_empty());
     let mut refusals: Vec<_> = task.status.refusals.iter().collect();
@@ -593,8 +596,8 @@ fn explain_waiting(state: &State, task: &Task, explanation: &mut TaskExplanation
     // The fix for a wait for data is never to add a node, so the volume's remedy comes before all
     // others.
     refusals.sort_by_key(|refusal| refusal.filter != RefusalKind::Volume);
-    // These refusals hold on every node, so the scheduler's filters don't show them, and they are
-    // read from the task's status.
+    // These refusals apply to every node, so the scheduler's filters don't show them. Read them
+    // from the task's status.
     let everywhere = task.status.refusals.iter().find(|refusal| {
         refusal.filter == RefusalKind::Address
             || (refusal.filter == RefusalKind::Volume && refusal.nodes == 0)
@@ -626,7 +629,7 @@ fn explain_waiting(state: &State, task: &Task, explanation: &mut TaskExplanation
     }
 }
 
-/// The last task in the same place, if it failed with a reason.
+/// Returns the previous task in the same slot, if it failed with a reason.
 fn failed_before<'a>(state: &'a State, task: &Task) -> Option<&'a Task> {
     let place = |task: &Task| (task.slot, (task.slot == 0).then_some(task.node_id));
     state

@@ -1,6 +1,6 @@
-//! Finds an object by what a user has typed. As in Docker, a whole id counts first, then a name,
-//! then the beginning of an id. Only the objects that the user sees can match, so that the others
-//! make no prefix ambiguous.
+//! Finds an object by what a user has typed. As in Docker, a full id takes precedence, then a name,
+//! then an id prefix. Only objects that the user can see are matched, so that hidden objects never
+//! make a prefix ambiguous.
 
 use super::handler::{Call, Handler};
 use super::{network, node, service};
@@ -33,8 +33,7 @@ impl Handler for FindService {
     }
 }
 
-/// Adds the services that the caller sees and that have the name `short` in the files of their
-/// stacks.
+/// Adds to the error the visible services that are called `short` in their stack's file.
 fn with_full_names(call: Call<'_>, short: &str, mut failure: Failure) -> Failure {
     if failure.error.code != ErrorCode::NotFound {
         return failure;
@@ -95,8 +94,8 @@ impl Handler for FindSecret {
     }
 }
 
-/// The object that `text` means among all of its kind. It is for the audit log, and must not reach
-/// the caller.
+/// Returns the object that `text` refers to among all objects of its kind, including hidden ones.
+/// The result is for the audit log, and must not reach the caller.
 pub fn identify(state: &State, noun: Noun, text: &str) -> Option<Named> {
     let named = |name: &str, stack: Option<&str>| Named {
         name: name.to_owned(),

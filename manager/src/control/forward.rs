@@ -25,7 +25,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 /// How long a request waits for a leader before it fails.
 pub const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// How long the leader may take for the first frame of its answer to a short request.
+/// The timeout for the first frame of the leader's response to a short request.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The pause between two attempts while no new leader is known.
@@ -56,10 +56,11 @@ impl ControlApi {
         Self { context, connector, node_id }
     }
 
-    /// Answers a request of the node `caller`. A change of leaders is waited out.
+    /// Handles a request from the node `caller`. During a leader change, it waits for the new
+    /// leader.
     ///
     /// # Errors
-    /// With the whole chain of causes, in words for the user.
+    /// The error contains the whole chain of causes, worded for the user.
     pub async fn answer(
         &self,
         caller: NodeId,
@@ -118,8 +119,8 @@ impl ControlApi {
             };
             match failure.effect {
                 Effect::None if request.repeated && failure.error.code == ErrorCode::Conflict => {
-                    // The newer change that this attempt met may have been made on top of the
-                    // earlier attempt.
+                    // The newer change that this attempt conflicts with may have been made on top
+                    // of the earlier attempt, so the outcome is unknown.
                     return Err(unknown(OVERTAKEN).error);
                 }
                 Effect::None => return Err(self.diagnosed(failure.error, request.repeated).await),
@@ -176,8 +177,8 @@ impl ControlApi {
         self.execute_on(&state, forwarder, forwarded).await
     }
 
-    /// Checks rights in the very state that the request is executed on. The request may have waited
-    /// for a leader, and its `forwarder` may not know of a demotion yet.
+    /// Checks permissions against the same state that the request is executed on. The request may
+    /// have waited for a leader, and its `forwarder` may not know of a demotion yet.
     async fn execute_on(
         &self,
         state: &State,
@@ -235,8 +236,8 @@ impl ControlApi {
     ) -> Result<Answer, Failure> {
         let expect = Expect::exactly(leader);
         let opened = self.connector.open(leader.addr, expect, Method::ControlForward);
-        // A dead leader answers no dial, and the next one is elected long before the dial times
-        // out.
+        // A connection attempt to a dead leader hangs, and the next leader is elected long before
+        // it times out.
         let opened = tokio::select! {
             opened = opened => opened,
             _ = leadership.wait_for(|now| !is_led_by(now, leader)) => return Err(no_leader()),
@@ -269,9 +270,10 @@ impl ControlApi {
     }
 }
 
-/// Whether the request only asks for refusals and warnings, or about stacks and previews.
-/// During an upgrade the leader may not know it, and the user's command must work as ever. So until
-/// the cluster has the request's level, this manager answers from its own copy of the store.
+/// Whether the request only asks for refusals and warnings, or about stacks and previews. During an
+/// upgrade the leader may not support such a request, but the user's command must still work. So
+/// until the cluster reaches the request's feature level, this manager responds from its own copy
+/// of the store.
 const fn is_guard(request: &ControlRequest) -> bool {
     matches!(
         request,
@@ -395,8 +397,8 @@ async fn wait_for_change(leadership: &mut watch::Receiver<Leadership>, deadline:
     let end = deadline.min(Instant::now() + RETRY_PAUSE);
     match timeout_at(end, leadership.changed()).await {
         Ok(Ok(())) | Err(_) => {}
-        // The consensus is gone and will not change again: wait out the pause, the deadline ends
-        // it.
+        // Consensus has shut down, so leadership won't change again. Sleep for the pause; the
+        // caller's deadline ends the retries.
         Ok(Err(_)) => tokio::time::sleep_until(end).await,
     }
 }

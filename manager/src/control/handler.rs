@@ -13,7 +13,7 @@ pub(super) trait Handler: Request {
     async fn handle(self, call: Call<'_>) -> Result<Self::Response, Failure>;
 }
 
-/// The circumstances of one attempt at a request.
+/// The context of one attempt at a request.
 #[derive(Clone, Copy)]
 pub(super) struct Call<'a> {
     pub(super) context: &'a Context,
@@ -29,7 +29,7 @@ pub(super) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    /// Tells which objects exist for the user.
+    /// Returns a filter for the objects that the user can see.
     pub(super) const fn sight(self) -> Sight<'a> {
         Sight { state: self.state, access: self.access }
     }

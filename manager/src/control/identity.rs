@@ -1,4 +1,4 @@
-//! Users, tokens and their credentials. No answer holds a digest.
+//! Users, tokens and their credentials. No response contains a digest.
 
 use super::handler::{Call, Handler};
 use shoal_model::access::{Credential, CredentialView, IdentityView};
@@ -110,7 +110,8 @@ fn written(call: Call<'_>, name: &str) -> Result<IdentityView, Failure> {
     Ok(lifecycle::view(&state, lifecycle::named(&state, name)?, call.context.clock.now()))
 }
 
-/// The answer for somebody who has just got `new`, and must learn nothing of other logins.
+/// Builds the response for a caller who has just received the credential `new`, and must learn
+/// nothing about other logins.
 fn traded(state: &State, new: &Credential) -> Result<IdentityView, Failure> {
     let found = state.identity(new.identity_id);
     let identity = found.ok_or_else(|| Failure::not_found("user", new.identity_id))?;

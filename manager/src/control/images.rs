@@ -1,4 +1,4 @@
-//! Confirms where the images come from that a caller who is not an admin wants to run.
+//! Verifies the origin of the images that a non-admin caller wants to run.
 //!
 //! [`shoal_rules::access::images`] says what must be confirmed. That happens once, when a spec is
 //! written, so a task never needs a registry that an admin's task would not need.
@@ -16,8 +16,8 @@ use std::time::Duration;
 /// longer than this.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// Call it once the gate has let the request pass. An updated service then gets its stored
-/// credentials back, which must not help to confirm anything.
+/// Call this after the request has passed admission control. An updated service gets its stored
+/// registry credentials back only after the verification, because they must not be used for it.
 pub(super) async fn admit(call: Call<'_>, request: &mut ControlRequest) -> Result<(), Failure> {
     if call.access.is_admin() {
         return Ok(());

@@ -55,7 +55,7 @@ impl Handler for LeaveEntrance {
     }
 }
 
-/// However often a node repeats this, it makes the leader write only once in minutes.
+/// However often a node repeats this request, it causes at most one write every few minutes.
 impl Handler for LeaveForShutdown {
     async fn handle(self, call: Call<'_>) -> Result<LeaveProgress, Failure> {
         let now = call.context.clock.now();

@@ -8,18 +8,18 @@ use shoal_rules::access::identities::grants::keeps_roles;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A follower that is this far behind its leader, or a leader that has had no word from a majority
-/// for this long, may have missed the removal of a login. An election takes less.
+/// A follower that is this far behind its leader, or a leader that has not heard from a majority
+/// for this long, may have missed the removal of a login. An election takes less time than this.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// How long open streams outlast [`SILENCE_MAX`]. A manager that has just stopped leading has not
 /// heard of its successor yet.
 const HANDOVER_MAX: Duration = Duration::from_secs(2);
-/// How often the login of an open stream is checked. Expiry and silence change nothing in the
-/// store, so a watch would not do.
+/// How often the login of an open stream is checked. Neither expiry nor lost contact changes the
+/// store, so a watch would not be enough.
 const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 impl ControlApi {
-    /// Who has shown the credential with this digest.
+    /// Identifies the user who has presented the credential with this digest.
     ///
     /// # Errors
     /// The credential is not valid, or this manager can't tell.

@@ -1,9 +1,9 @@
 //! The control API: validates user requests, writes them through Raft, reads linearizably.
 //!
-//! The rest of the manager uses [`ControlApi`]. A request is executed by the leader; any other
-//! manager passes it on, once, and waits out a change of leaders for at most
-//! [`forward::LEADER_WAIT_MAX`]. A request's changes are computed from a consistent view, and the
-//! store rejects them if that view is outdated. Nothing is locked.
+//! The rest of the manager uses [`ControlApi`]. The leader executes each request. Any other manager
+//! forwards it, at most once, and waits at most [`forward::LEADER_WAIT_MAX`] during a leader
+//! change. A request's changes are computed from a consistent view, and the store rejects them if
+//! that view is outdated. Nothing is locked.
 //!
 //! Handlers look objects up, wait, ask other servers and propose. Whether the state allows a
 //! request is decided in [`shoal_rules::requests`]; `tests/tidy` checks that.

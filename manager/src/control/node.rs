@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long the removal of a node waits in all: for the end of its demotion, and for its tasks to
-/// stop. A manager that has forwarded the request must still be waiting then.
+/// The total time that a node's removal waits for its demotion and for its tasks to stop. It must
+/// be shorter than the timeout of a manager that has forwarded the request.
 const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The part of `REMOVAL_WAIT_MAX` that the node's demotion may take.
 const DEMOTION_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -113,11 +113,11 @@ impl Handler for RemoveNode {
 }
 
 impl ControlApi {
-    /// The node `id` leaves for good: its tasks are replaced, and its object waits to be removed by
-    /// the user.
+    /// Handles the node `id` leaving permanently. Its tasks are replaced, and its object stays
+    /// until the user removes it.
     ///
     /// # Errors
-    /// It is unknown, or the change could not be written.
+    /// The node is unknown, or the change could not be written.
     pub async fn leave(&self, id: NodeId) -> Result<(), RpcError> {
         self.context.leave(id).await.map_err(|failure| failure.error)
     }
@@ -146,14 +146,14 @@ impl ControlApi {
 }
 
 impl Context {
-    /// A view in which the node is not on its way from manager to worker. A demotion is
-    /// acknowledged before the node has left Raft, so the user's next command may come earlier than
-    /// that.
+    /// Waits for a view in which the node is no longer being demoted. A demotion is acknowledged
+    /// before the node has left Raft, so the user's next command may arrive while it is still in
+    /// progress.
     async fn after_demotion(&self, id: NodeId) -> Result<Arc<State>, Failure> {
         let end = Instant::now() + DEMOTION_WAIT_MAX;
         loop {
-            // If the demoted node is this leader, it hands over. The view then fails, and its
-            // successor gets the request.
+            // If the demoted node is this leader, it transfers leadership. Reading the view then
+            // fails, and the new leader gets the request.
             let state = self.fresh_view().await?;
             let members = self.consensus.members();
             let is_in_raft = members.iter().any(|member| member.node_id == id);
@@ -191,7 +191,7 @@ impl Context {
         Ok(())
     }
 
-    /// Drains a node that is about to go, and so can't give its tasks the usual time.
+    /// Drains a node that is about to be removed, and so can't give its tasks the usual time.
     async fn drain(&self, id: NodeId, timeout_ms: u64) -> Result<(), Failure> {
         let state = self.fresh_view().await?;
         let node = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
@@ -235,8 +235,8 @@ pub(super) fn view(state: &State, node: &Node, members: &[Member]) -> NodeView {
     NodeView {
         node: node.clone(),
         leader: member.is_some_and(|member| member.leader),
-        // Users count the reachable managers before they stop one, so one that has no vote yet is
-        // not among them.
+        // Users count the reachable managers before they stop one, so a manager that is not a voter
+        // yet must not be shown as reachable.
         reachable: member.is_some_and(|member| member.voter && member.reachable),
         cluster_level: state.feature_level(),
     }

@@ -1,4 +1,5 @@
-//! `node drain --plan` and `node what-if`: drains a node, or lets it die, on a copy of the store.
+//! `node drain --plan` and `node what-if`: simulates a node's drain or failure on a copy of the
+//! store.
 
 use super::handler::{Call, Handler};
 use super::plan::{moves_only, outcome, refusal, with_forecast};
@@ -38,7 +39,8 @@ impl Handler for PlanDrain {
                     }
                 }
             }
-            // The command takes the nodes one by one, so the volumes of one may go to a later one.
+            // The command drains the nodes one by one, so a node's volumes may move to a node that
+            // is drained later.
             for &id in &self.nodes {
                 if self.move_volumes {
                     move_volumes(call, &mut copy, id, goes_on)?;
@@ -129,8 +131,8 @@ fn stop<'a>(
     Ok(())
 }
 
-/// Moves the volumes of the node's replicas as `--move-volumes` does: one by one, each to the node
-/// that the leader would choose, and with its tasks before the next.
+/// Moves the volumes of the node's replicas as `--move-volumes` does: one at a time, each to the
+/// node that the leader would choose. A volume's tasks move before the next volume does.
 fn move_volumes(
     call: Call<'_>,
     copy: &mut Forecast,

@@ -51,7 +51,7 @@ impl Handler for PlanChanges {
     }
 }
 
-/// Gives `work` a copy of the store, and a function that tells whether it may go on.
+/// Calls `work` with a copy of the store, and a function that says whether it may continue.
 pub(super) async fn with_forecast<T: Send + 'static>(
     call: Call<'_>,
     work: impl FnOnce(Call<'_>, Forecast, &dyn Fn() -> bool) -> Result<T, Failure> + Send + 'static,
@@ -80,8 +80,8 @@ pub(super) async fn with_forecast<T: Send + 'static>(
 /// Runs a long computation on a thread of its own, because the threads of this runtime also answer
 /// heartbeats.
 ///
-/// A runtime with a single thread runs it in place. The simulation has one, and a second thread
-/// would make its runs differ.
+/// On a single-threaded runtime the computation runs inline. The simulation uses such a runtime,
+/// and a second thread would make it nondeterministic.
 pub(super) async fn compute_aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
@@ -92,14 +92,14 @@ pub(super) async fn compute_aside<T: Send + 'static>(
     outcome.map_err(|err| Failure::from(rpc_error(ErrorCode::Internal, &err)))?
 }
 
-/// Tells whether a plan that begins now may go on.
+/// Returns a function that says whether a plan that starts now may continue.
 pub(super) fn time_limit(cancel: &CancellationToken) -> impl Fn() -> bool {
     let end = Instant::now() + FORECAST_TIME_MAX;
     move || Instant::now() < end && !cancel.is_cancelled()
 }
 
-/// Runs the loops on `forecast`, which has the changes to `before`, and reports on each service
-/// that was written.
+/// Runs the control loops on `forecast`, which is `before` with the changes applied, and reports on
+/// each service that was written.
 pub(super) fn outcome(
     before: &State,
     forecast: &mut Forecast,
@@ -147,8 +147,8 @@ pub(super) fn outcome(
     Ok(plans)
 }
 
-/// Keeps what happens to the tasks that run now. A task that was waiting before is not the fault of
-/// a drain or a move.
+/// Keeps only the effects on tasks that are running now. A task that was already pending is not
+/// pending because of the drain or move.
 pub(super) fn moves_only(mut plans: Vec<ServicePlan>) -> Vec<ServicePlan> {
     for plan in &mut plans {
         plan.tasks.retain(|task| task.step != TaskStep::Wait || task.from.is_some());
@@ -160,7 +160,8 @@ pub(super) fn moves_only(mut plans: Vec<ServicePlan>) -> Vec<ServicePlan> {
     plans
 }
 
-/// Whether the tasks of all changed services together are within the bounds of a single one.
+/// Whether the tasks of all changed services together are within the size limits for a single
+/// service.
 fn fits_in_memory(forecast: &Forecast) -> bool {
     let state = &forecast.state;
     let specs = || forecast.serving_min.keys().filter_map(|id| Some(&state.service(*id)?.spec));
@@ -259,7 +260,7 @@ pub(super) fn refusal(rejection: Rejection) -> Failure {
     ProposeError::Rejected(rejection).into()
 }
 
-/// Lists what happens in each place of the service.
+/// Lists what happens in each slot of the service.
 fn compare_tasks(before: &State, after: &State, id: ServiceId, plan: &mut ServicePlan) {
     let is_wanted = |task: &Task| task.desired <= TaskState::Running;
     let is_placed = |task: &Task| task.status.state >= TaskState::Assigned;

@@ -1,4 +1,5 @@
-//! Opens and closes the access port. Each manager's daemon follows the store with its listener.
+//! Opens and closes the access port. Each manager's daemon watches the store and updates its
+//! listener.
 
 use super::handler::{Call, Handler};
 use shoal_model::access::port::PortView;

@@ -14,7 +14,8 @@ use shoal_rules::task::capacity;
 use shoal_scheduler::{Relation, TaskRequest, unmet};
 use shoal_store::State;
 
-/// Each write carries a whole service with its history, and an entry is bounded.
+/// The maximum number of services per log entry. Each write contains a whole service with its
+/// history, and an entry's size is limited.
 const SERVICES_PER_ENTRY_MAX: usize = 8;
 
 impl Handler for RebalanceServices {
@@ -49,7 +50,7 @@ pub(super) fn explain(state: &State, service: &Service, now: Timestamp) -> Vec<S
     let counts = request.map(|request| unmet(&cluster_of(state), &request)).unwrap_or_default();
     let fixed = service.spec.why_immovable();
     let mut lines = Vec::new();
-    // The preferences within a replica group are not the user's.
+    // The preferences within a replica group are implicit: the user did not set them.
     let is_stated = |relation: &Relation| {
         relation.declared_by.is_some() || service.spec.affinities.contains(&relation.affinity)
     };

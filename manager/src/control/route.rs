@@ -100,7 +100,7 @@ impl Viewer<'_> {
         let route_state = findings.state(service, spec);
         problems.extend(obstacle);
         problems.extend(conditions.iter().map(|condition| condition.reason().to_owned()));
-        // An obstacle becomes a condition with the same words.
+        // An obstacle also becomes a condition with the same text, so remove the duplicates.
         problems.dedup();
         let traffic = self.traffic.routes.get(&spec.key).copied().unwrap_or_default();
         if let Some(issued) =
@@ -203,7 +203,7 @@ pub(super) fn explain(state: &State, service: &Service, traffic: &Traffic) -> Ve
     lines
 }
 
-/// The conditions that say that clients of the service get no good answer.
+/// Returns the conditions that report failed or missing responses to the service's clients.
 fn conditions(state: &State, id: ServiceId) -> impl Iterator<Item = &Condition> {
     let found = [
         state.condition(ConditionKind::RouteUnanswered, Subject::Service(id)),

@@ -1,4 +1,4 @@
-//! Secrets and configs: create, update, remove, list. No answer holds the data of a secret.
+//! Secrets and configs: create, update, remove, list. No response contains a secret's data.
 
 use super::handler::{Call, Handler};
 use shoal_model::Secret;

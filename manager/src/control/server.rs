@@ -61,8 +61,8 @@ impl ControlApi {
         reply(self.answer_forwarded(forwarder, request).await, stream).await
     }
 
-    /// Serves one watch: at least one event at once, and more until the caller or the manager is
-    /// gone.
+    /// Serves one watch. It sends at least one event immediately, and more until the caller
+    /// disconnects or the manager stops.
     ///
     /// # Errors
     /// The stream broke.

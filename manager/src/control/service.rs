@@ -26,8 +26,8 @@ impl Handler for ListServices {
     }
 }
 
-/// The view for lists and watches, which leaves out the history, and all runs but the newest that
-/// has begun.
+/// Returns the view for lists and watches. It omits the history, and all runs except the newest
+/// that has started.
 pub(super) fn listed(state: &State, service: &Service, now: Timestamp) -> ServiceView {
     let mut view = view(state, service, now);
     view.service.history = Default::default();
@@ -121,7 +121,7 @@ pub(super) fn view(state: &State, service: &Service, now: Timestamp) -> ServiceV
     let mut completed_tasks = 0;
     for task in tasks {
         if task.desired == TaskState::Running && !service.is_canary(task) {
-            // A job of a global service that ended well is not missing.
+            // A global job's task that has completed successfully doesn't count as missing.
             wanted_tasks += u64::from(task.status.state <= TaskState::Running);
             running_tasks += u64::from(serves(state, task));
             crash_looping_tasks += u64::from(crashes.is_looping(task));

@@ -1,4 +1,4 @@
-//! Stacks: stage the pieces of a version, commit it, roll back, read, forget.
+//! Stacks: stage the parts of a version, commit it, roll back, read, delete.
 
 use super::handler::{Call, Handler};
 use super::plan;
@@ -52,8 +52,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a deployment looks ahead for tasks that no node can run. A stack that needs longer is
-/// deployed without that check.
+/// The time limit for the dry run that looks for tasks that no node can run. A stack that needs
+/// longer is deployed without that check.
 const LOOK_AHEAD_MAX: Duration = Duration::from_secs(2);
 
 impl Handler for GetProgress {
@@ -66,7 +66,8 @@ impl Handler for GetProgress {
     }
 }
 
-/// Adds what the requests say about a release. A canary also gets its two versions.
+/// Adds the results of release analysis to the progress. For a canary it also adds the two
+/// versions.
 fn add_evaluation(call: &Call<'_>, service: &Service, progress: &mut ServiceProgress) {
     let analysis_results = &call.context.analysis_results;
     let score = analysis_results.scores.borrow().get(&service.id).copied().unwrap_or_default();
@@ -259,8 +260,8 @@ impl Handler for RollBackStack {
     }
 }
 
-/// The version to which the stack was just rolled back, if one of the `included` services is not
-/// there yet.
+/// Returns the version to which the stack was just rolled back, if one of the `included` services
+/// has not reached it yet.
 fn unfinished_rollback(call: &Call<'_>, stack: &Stack, included: &[String]) -> Option<u64> {
     let number = stack.current.restores?;
     let steps = Steps {
@@ -420,9 +421,9 @@ async fn deploy(mut request: DeployStack, call: Call<'_>) -> Result<Deployed, Fa
     Ok(Deployed { number, ..deployed })
 }
 
-/// Deploys the version on a copy of the store. `answers` say which paths the nodes have. With
-/// Swarm's defaults, the forecast refuses nothing, because there a service may wait for a node to
-/// come. The state that is returned has all specs of the version.
+/// Deploys the version on a copy of the store. `answers` says which paths exist on the nodes. With
+/// Swarm's defaults the forecast rejects nothing, because there a service may wait for a suitable
+/// node to join. The returned state contains all specs of the version.
 fn try_version(
     context: &Context,
     state: &State,
@@ -465,11 +466,11 @@ fn try_version(
     Ok((deployed, paths, volumes.transpose()?.unwrap_or_default(), released))
 }
 
-/// The destructive effects that the user has not accepted, of a deployment that turns the state
-/// `before` into `after`.
+/// Returns the destructive effects that the user has not accepted, for a deployment that changes
+/// the state from `before` to `after`.
 ///
 /// # Errors
-/// A service would lack its data, and the client can't ask.
+/// A service would lose access to its data, and the client can't ask the user for confirmation.
 fn losses(
     [before, after]: [&State; 2],
     steps: &Steps<'_>,
@@ -488,7 +489,8 @@ fn losses(
     Ok(all)
 }
 
-/// As [`steps`], if the user may deploy all that the version has in this state.
+/// Like [`steps`], but also checks that the user may deploy everything in the version, given this
+/// state.
 fn admitted<'a>(
     context: &'a Context,
     state: &'a State,
@@ -525,7 +527,8 @@ fn steps<'a>(
     })
 }
 
-/// Deletes the parts of these deployments that no stack names. If that fails, they expire.
+/// Deletes the parts of these deployments that no stack refers to. If that fails, the parts expire
+/// later.
 async fn discard(context: &Context, ids: &[DeploymentId]) {
     let state = context.store.view();
     let parts = ids.iter().flat_map(|id| state.parts_of(*id));

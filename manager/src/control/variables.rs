@@ -1,4 +1,4 @@
-//! The stored variables of stacks. No answer holds a value that only secrets use.
+//! The stored variables of stacks. No response contains a value that only secrets use.
 
 use super::handler::{Call, Handler};
 use crate::context::Context;

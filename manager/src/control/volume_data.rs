@@ -17,8 +17,8 @@ use shoal_store::State;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A machine that was switched off a moment ago is given this long to be declared down, and a
-/// standby to report to a new leader.
+/// How long to wait for a machine that was just powered off to be declared down, or for a standby
+/// to report to a new leader.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 const WAIT_PERIOD: Duration = Duration::from_millis(50);
 
@@ -45,8 +45,8 @@ impl Handler for ReplaceVolumeData {
     }
 }
 
-/// Whether the records of the volume's group say what its standbys have now, except for those that
-/// are down. A failover chooses its node and its instant from them.
+/// Whether the records of the volume's group reflect what its standbys have now, ignoring standbys
+/// that are down. A failover chooses its node and its recovery point from these records.
 fn knows_copies(context: &Context, state: &State, volume: &Volume) -> bool {
     let ids = volume.status.together.iter().chain([&volume.id]);
     ids.filter_map(|id| state.volume(*id)).all(|member| {
@@ -65,7 +65,7 @@ pub(super) async fn await_silence(context: &Context, id: VolumeId) {
     }
 }
 
-/// Gives a node that is said to be off a moment to stop counting as ready.
+/// Waits briefly for a node that the user has declared powered off to stop counting as ready.
 pub(super) async fn await_node_silence(context: &Context, id: NodeId) {
     wait_briefly(context, |state| state.ready_node(id).is_none()).await;
 }

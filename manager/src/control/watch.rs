@@ -43,7 +43,7 @@ impl ControlApi {
     ) -> BoxStream<'static, Result<WatchEvent, RpcError>> {
         let context = self.context.clone();
         let watch = Watch {
-            // Subscribing before the first view means that no change falls between the two.
+            // Subscribe before taking the first view, so that no change is missed in between.
             changes: context.store.watch(),
             view: context.store.view(),
             leadership: context.consensus.leadership(),
@@ -82,7 +82,7 @@ struct Watch {
     /// The objects of the current round are read from here.
     view: Arc<State>,
     members: Vec<Member>,
-    /// Every change up to here is sent or pending. `None` before the first round.
+    /// Every change up to this position is sent or pending. `None` before the first round.
     position: Option<Version>,
     must_reset: bool,
     pending: BTreeSet<Subject>,
@@ -102,7 +102,7 @@ impl Watch {
             self.members = self.context.consensus.members();
             let access = self.view.access_of(self.credential, self.context.clock.now())?;
             access.require_anywhere(Role::Viewer)?;
-            // With other grants, other objects exist for the user.
+            // Different grants make different objects visible to the user.
             if !is_first && access.grants() != self.access.grants() {
                 self.catch_up(None);
             }
@@ -113,8 +113,8 @@ impl Watch {
             return Ok(WatchEvent::Reset);
         }
         loop {
-            // Sending a snapshot waits for nothing, and must not keep the thread from the node's
-            // heartbeats.
+            // Sending a snapshot never waits, so yield here. Otherwise it would block the thread
+            // that handles the node's heartbeats.
             tokio::task::consume_budget().await;
             let Some(Subject { key, kind, stack, .. }) = self.pending.pop_first() else { break };
             if kind == WatchKind::Node || self.access.sees(stack.as_deref()) {
@@ -194,14 +194,14 @@ impl Watch {
         Ok(())
     }
 
-    /// A manager that is cut off hears of no changes, and its silence must not look like a quiet
-    /// cluster.
+    /// A partitioned manager receives no changes, and that must not look like an idle cluster to
+    /// the client.
     async fn require_leader(&mut self) -> Result<(), RpcError> {
         let mut leadership = self.leadership.clone();
         let is_led = |now: &Leadership| {
             matches!(now, Leadership::Leader { .. } | Leadership::Follower { leader: Some(_) })
         };
-        // Raft lets a follower that is cut off keep its leader.
+        // In Raft, a partitioned follower still reports its last leader.
         let is_cut_off = self.context.lost_quorum.borrow().is_some();
         if is_cut_off
             || !matches!(timeout(LEADER_WAIT_MAX, leadership.wait_for(is_led)).await, Ok(Ok(_)))
@@ -212,7 +212,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Who leads is part of a node's view, but not of the store.
+    /// Leadership is part of a node's view, but is not in the store.
     fn queue_managers(&mut self) {
         for member in self.context.consensus.members() {
             if self.view.node(member.node_id).is_some() {
@@ -245,7 +245,7 @@ impl Watch {
         access::event(Sight { state: &self.view, access: &self.access }, event)
     }
 
-    /// `None` if the object is gone for users.
+    /// Returns `None` if users should see the object as deleted.
     fn read(&self, key: ObjectKey) -> Option<WatchEvent> {
         let state = &*self.view;
         Some(match state.get(key)? {
@@ -261,7 +261,7 @@ impl Watch {
             }
             Entity::Node(it) => {
                 let mut view = node::view(state, &it, &self.members);
-                // A follower can't tell whether another follower answers the leader, so it goes by
+                // A follower can't tell whether the leader can reach another follower, so it uses
                 // the node's state.
                 view.reachable |= !self.leadership.borrow().is_leader() && !it.is_down();
                 WatchEvent::Node(Box::new(view))

@@ -30,7 +30,7 @@ pub(super) async fn decide(
     if let granted @ Admission::Granted { .. } = look(None)? {
         return Ok(granted);
     }
-    // A refusal stops tasks, so it must not come from an old view.
+    // Rejecting a machine stops its tasks, so the decision must not be based on a stale view.
     term.context.fresh_view().await?;
     let roll_call = Some(term.call_roll(node_id));
     let end = Instant::now() + OUTCOME_WAIT_MAX;
@@ -43,9 +43,9 @@ pub(super) async fn decide(
     }
 }
 
-/// Tells a machine without a session whether it may act as its node. One that was refused before
-/// has a [mark](AdmitMachine::mark), and is listed in the node's object so that an operator can
-/// choose it.
+/// Tells a machine without a session whether it may act as its node. A machine that was rejected
+/// before has a [mark](AdmitMachine::mark), and is listed in the node's object so that an operator
+/// can choose it.
 pub(super) async fn answer(
     term: &Term,
     caller: &PeerIdentity,

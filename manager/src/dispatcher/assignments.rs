@@ -49,7 +49,8 @@ pub fn node_concerned(change: &Change) -> Option<(NodeId, TaskId)> {
     differs.then_some((node_id, id))
 }
 
-/// The nodes whose [`Standstill`] a change may have altered. Only a complete set tells them.
+/// Returns the nodes whose [`Standstill`] a change may have altered. They learn of it only from a
+/// complete set of assignments.
 pub fn standstill_concerned(state: &State, change: &Change) -> Vec<NodeId> {
     let versions = || [&change.before, &change.after].map(Option::as_ref);
     match change.key {
@@ -89,7 +90,8 @@ fn same_for_node(before: &Task, after: &Task) -> bool {
 /// Whether a task's stop request must be held back.
 pub type Holds<'a> = &'a dyn Fn(&Task) -> bool;
 
-/// The task as sent to its node, after its credentials if it may still need its image.
+/// Returns the task as it is sent to its node. If it may still need to pull its image, its registry
+/// credentials come first.
 fn changes_for(
     state: &State,
     task: &Task,
@@ -121,7 +123,7 @@ fn changes_of(
     }
 }
 
-/// All that the node must know, in messages that follow each other from `sequence` on.
+/// Returns the node's complete assignments, as consecutive messages numbered from `sequence`.
 pub fn complete(
     state: &State,
     node_id: NodeId,

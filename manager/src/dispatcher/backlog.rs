@@ -1,8 +1,8 @@
 //! Turns a node's checked reports into store actions, as fast as its write budget allows.
 //!
-//! What the budget does not allow yet waits here for the node's next message, and a newer report
-//! replaces it. So a flood costs one report of each kind in memory, and an honest node loses
-//! nothing.
+//! Reports that exceed the budget wait here until the node's next message, and a newer report
+//! replaces an older one. So a flood costs only one report of each kind in memory, and an honest
+//! node loses nothing.
 
 use super::liveness::HOLD_MAX;
 use crate::context::Context;
@@ -22,10 +22,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-/// Time between two looks at a description that the store does not have as the node sent it.
+/// How often a node's description is rechecked while the stored one differs from what the node
+/// sent.
 const RECHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// Statuses that are charged together. This limits how far a node can overdraw its budget.
+/// How many statuses are charged to the budget at once. This limits how far a node can overdraw its
+/// budget.
 const STATUSES_PER_CHARGE: usize = 32;
 
 /// The unwritten reports of one session.
@@ -42,11 +44,12 @@ pub(super) struct Backlog {
     /// The number of a batch of statuses, and the rest of its actions.
     statuses: Option<(u64, Vec<StoreAction>)>,
     /// The statuses with fields that the feature level is too low to store. They are written again
-    /// when it has risen, because the node repeats no status of a task that just goes on running.
+    /// when the level rises, because a node doesn't resend the status of a task that just keeps
+    /// running.
     awaiting_level: BTreeMap<TaskId, TaskStatus>,
 }
 
-/// The feature level from which the store keeps the lasting parts of a status.
+/// Returns the lowest feature level at which the store keeps the persistent parts of a status.
 const fn level_of(status: &TaskStatus) -> u32 {
     match (
         status.listening_ports.is_empty() && !status.is_unkillable,
@@ -82,8 +85,8 @@ impl Backlog {
         self.hold = Some(duration.min(HOLD_MAX));
     }
 
-    /// A node repeats in each batch all that is not acknowledged, so the batch replaces an earlier
-    /// one.
+    /// Each batch from a node repeats everything that is unacknowledged, so a new batch replaces
+    /// the previous one.
     pub(super) fn statuses(&mut self, state: &State, batch: u64, all: Vec<(TaskId, TaskStatus)>) {
         self.awaiting_level.retain(|id, _| state.task(*id).is_some());
         for (id, status) in &all {
@@ -131,7 +134,8 @@ impl Backlog {
             .collect()
     }
 
-    /// The change of the hold to write now, and whether it begins one.
+    /// Returns the change to the node's hold that is due to be written, and whether it starts a
+    /// hold.
     pub(super) fn due_hold(
         &mut self,
         context: &Context,
@@ -151,7 +155,8 @@ impl Backlog {
         Some((action, until.is_some()))
     }
 
-    /// What is new about the node: most sessions of a known node write nothing.
+    /// Returns the writes for what has changed in the node's description. Most sessions of a known
+    /// node write nothing.
     pub(super) fn due_description(
         &mut self,
         context: &Context,
@@ -166,8 +171,8 @@ impl Backlog {
         self.describe_at = Some(now + RECHECK_PERIOD);
         let claim = (NodeDescription::clone(&self.description), self.addr.as_str());
         let description = yield_to_rivals(state, node, claim, context.clock.now());
-        // A fresh report is looked at once more, because an older one may still be on its way into
-        // the store.
+        // Check a fresh report once more later, because an older report may still be waiting to be
+        // committed.
         let is_whole = node.description.as_ref() == Some(&*self.description);
         let is_final = self.volumes.is_none() && is_whole && description == *self.description;
         let corrections = description.corrections.join("; ");
@@ -242,12 +247,12 @@ fn materialized(
     (!names.is_empty()).then_some(StoreAction::SetVolumesMaterialized { node_id, names })
 }
 
-/// The user has removed a volume on its node: the next task of its slots may have a fresh one,
-/// anywhere.
+/// Handles a volume that the user has removed on its node. The next task in its slots may get a new
+/// volume on any node.
 fn volume_removed(state: &State, node_id: NodeId, name: &str) -> Option<StoreAction> {
     let volume = state.volume_by_name(node_id, name)?;
-    // Copies would go with the record, and they may be all that is left. An operation removes
-    // directories on its own.
+    // Removing the record would remove the copies too, and they may be the only data left. A
+    // running operation also removes directories, so the removal may not be the user's.
     let is_busy = volume.status.operation.is_some() || volume.status.awaits_data;
     if is_busy || volume.whole_copies().next().is_some() || state.unsettled_node(volume).is_some() {
         return None;

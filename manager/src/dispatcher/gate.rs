@@ -1,12 +1,12 @@
-//! Connection draining: a task that may get new connections receives its stop request only once no
-//! node sends it any.
+//! Connection draining: a task that may still get new connections is told to stop only once no node
+//! sends it any.
 //!
-//! A task leaves rotation with the entry that marks it for stopping. Its own node is notified when
-//! every node with a live lease has applied that version of the networks, or when the leases of
-//! those that have not are over: a node that is cut off can't be waited for. A client that has just
-//! looked a name up still has to connect, so a task that is found by name alone waits a little
-//! longer. A task that still has requests of a proxy waits for their end, but not beyond its drain
-//! timeout.
+//! A task leaves rotation with the log entry that marks it for stopping. Its own node is told to
+//! stop it once every node with a live lease has applied that version of the network state. A
+//! partitioned node never confirms, so it is waited for only until its lease expires. A client that
+//! has just resolved a name still has to connect, so a task that is found only by name waits a
+//! little longer. A task with open proxy requests waits for them to finish, but not beyond its
+//! drain timeout.
 //!
 //! The set of held tasks is derived from the store, so a new leader holds the same tasks and
 //! restarts the wait. This module is pure, and `gate_loop` runs it.
@@ -23,10 +23,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The time that a client has between an answer for a name and its connection.
+/// The time that a client is allowed between resolving a name and connecting.
 pub(super) const LOOKUP_GRACE: Duration = Duration::from_millis(300);
 
-/// How often the gate checks whether leases and requests have ended, while it holds tasks.
+/// How often the gate checks for expired leases and finished requests while it is holding back any
+/// task.
 pub(super) const LEASES_PERIOD: Duration = Duration::from_millis(50);
 
 /// Tasks whose stop request is still held back.
@@ -56,8 +57,9 @@ pub struct Held {
     pub rests_until: Option<Instant>,
 }
 
-/// Whether others may still send new connections to a task that is to go. One that is not ready
-/// counts too: it was taken out of rotation before, and not every node may have heard of that.
+/// Whether other nodes may still send new connections to a task that is about to stop. This
+/// includes a task that is not ready: it was taken out of rotation earlier, but not every node may
+/// know that yet.
 fn drains(state: &State, task: &Task) -> bool {
     is_to_go(task) && !skips_draining(state, task)
 }
@@ -92,8 +94,8 @@ fn rest(state: &State, task: &Task) -> Duration {
     }
 }
 
-/// How long the task may finish its requests. That is less while no other task serves, because its
-/// successor may be waiting for its end.
+/// Returns how long the task may take to finish its requests. The time is shorter while no other
+/// task is serving, because its successor may be waiting for it to end.
 fn drain_timeout(state: &State, id: TaskId) -> Duration {
     let service = state.task(id).and_then(|task| state.service(task.service_id));
     service.map_or(Duration::ZERO, |service| {
@@ -124,21 +126,22 @@ impl Gate {
             return false;
         }
         if !drains(state, task) {
-            // An inference may no longer hold when the task's node comes back.
+            // Record the release, because the inference that skips draining may no longer be true
+            // when the task's node comes back.
             self.released.insert(task.id);
             return false;
         }
         self.hold(state, task, now)
     }
 
-    /// Holds every task that `state` wants gone and that may still get connections.
+    /// Holds back every task that `state` marks for stopping and that may still get connections.
     pub fn look_at_all(&mut self, state: &State, now: Instant) {
         for task in state.tasks().filter(|task| drains(state, task)) {
             self.hold(state, task, now);
         }
     }
 
-    /// Records the change of a task. Returns the task with its node if that must be sent the task
+    /// Records a task's change. Returns the task and its node if the node must be sent the task
     /// now. A held task is sent once it is released.
     pub fn route(
         &mut self,
@@ -203,8 +206,8 @@ impl Gate {
         for (id, held) in &mut self.held {
             let is_confirmed = held.version <= confirmed;
             if !is_confirmed && now < held.until {
-                // The wait for cached DNS answers starts over: a node that returns during that wait
-                // has a lease again, and its names may still lead to the task.
+                // Restart the wait for cached DNS answers. A node that returns during that wait has
+                // a lease again, and its DNS may still resolve to the task.
                 held.rests_until = None;
             } else if held.rests_until.is_none() {
                 if !is_confirmed {

@@ -28,7 +28,7 @@ impl SharedGate {
         Self { gate: Mutex::new(Gate::new(now)), wake: Notify::new() }
     }
 
-    /// Locks the gate for `act`, and wakes [`run`] if that holds another task.
+    /// Locks the gate for `act`, and wakes [`run`] if `act` has added a held task.
     pub(super) fn with<T>(&self, act: impl FnOnce(&mut Gate) -> T) -> T {
         let mut gate = self.gate.lock();
         let held = gate.held.len();
@@ -40,10 +40,10 @@ impl SharedGate {
     }
 }
 
-/// Waits until every node with a live lease routes by the stored statuses of the tasks of
-/// `node_id`. That node stops them unasked, because its machine shuts down. Returns false if that
-/// was not confirmed. Open requests get what is left of the same time, whatever their drain timeout
-/// is.
+/// Waits until every node with a live lease routes by the stored statuses of the tasks on
+/// `node_id`. That node is stopping its tasks on its own, because its machine is shutting down.
+/// Returns false if the nodes did not confirm. Open requests get the remainder of the same time
+/// limit, regardless of their drain timeout.
 pub(super) fn drained(context: &Context, node_id: NodeId) -> BoxFuture<'static, bool> {
     let state = context.store.view();
     let feeds = context.netfeeds.clone();

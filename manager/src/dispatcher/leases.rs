@@ -12,14 +12,16 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A heartbeat is answered if it has arrived at most this long after a majority of the managers was
-/// last heard: less than [`shoal_model::primitives::fencing::MARGIN`].
+/// A heartbeat is acknowledged only if it arrived at most this long after a majority of managers
+/// was last heard from. This is less than [`shoal_model::primitives::fencing::MARGIN`].
 pub(super) const CONFIRMED_FOR: Duration = Duration::from_millis(700);
 
-/// How often a session whose heartbeats wait looks whether the majority was heard again.
+/// How often a session with waiting heartbeats checks whether the majority has been heard from
+/// again.
 const CONFIRMATION_PERIOD: Duration = Duration::from_millis(25);
 
-/// Heartbeats of one session that may wait. A node gives up its session before it has sent more.
+/// The maximum number of unanswered heartbeats per session. A node abandons its session before it
+/// sends more.
 const UNANSWERED_MAX: usize = 16;
 
 /// Decides whether the heartbeats of one session renew its node's lease.
@@ -45,7 +47,8 @@ impl SessionLease {
     }
 
     /// While the store shows the node as down, the orchestrator may replace its fenced tasks at any
-    /// moment. The node must learn of every such decision before a lease lets it start them again.
+    /// moment. The node must learn of every such decision before a new lease lets it restart those
+    /// tasks.
     pub fn heartbeat(&mut self, state: &State, node_id: NodeId, is_going_down: bool) -> Renewal {
         let is_down = is_refused(state, node_id, is_going_down);
         match (std::mem::replace(&mut self.was_down, is_down), is_down) {
@@ -64,14 +67,15 @@ pub(super) fn is_refused(state: &State, node_id: NodeId, is_going_down: bool) ->
 /// The heartbeats of one session that wait for their answer: the number and the arrival of each,
 /// the oldest first.
 ///
-/// A leader that was cut off from the others does not know at once that there is a new one. If it
-/// went on answering heartbeats, the nodes on its side would keep `stop` tasks running that the new
-/// leader replaces. The new leader starts after the majority's last answer and waits for the fence
-/// timeout and its margin; leases that began until [`CONFIRMED_FOR`] after that answer have ended
-/// by then.
+/// A partitioned leader does not know immediately that there is a new leader. If it kept answering
+/// heartbeats, the nodes on its side would keep running `stop` tasks that the new leader replaces.
+/// The new leader starts after the majority's last response to the old one, and waits for the fence
+/// timeout plus its margin. By then, all leases that began up to [`CONFIRMED_FOR`] after that
+/// response have expired.
 ///
-/// A lease begins when the node sends its heartbeat, so the time of the answer does not matter.
-/// That lets a heartbeat wait for managers that are far away, or whose links are full.
+/// A lease begins when the node sends its heartbeat, so it doesn't matter when the response is
+/// sent. A heartbeat can therefore wait for managers that are far away, or whose links are
+/// congested.
 #[derive(Default)]
 pub(super) struct Unanswered(VecDeque<(u64, Instant)>);
 
@@ -88,8 +92,8 @@ impl Unanswered {
         self.0.push_back((sequence, Instant::now()));
     }
 
-    /// Removes the heartbeats that may be answered, and returns the newest, whose answer stands for
-    /// all of them.
+    /// Removes the heartbeats that may be answered, and returns the newest. The response to that
+    /// one covers all of them.
     pub(super) fn take_confirmed(&mut self, consensus: &dyn Consensus) -> Option<u64> {
         let count = self.count_confirmed(consensus);
         self.0.drain(..count).next_back().map(|(sequence, _)| sequence)
@@ -134,7 +138,7 @@ impl Leases for LeaseBook {
     }
 }
 
-/// Whether the node may still send connections by its last network state.
+/// Whether the node may still be routing connections by its last network state.
 ///
 /// A lease ends at most one lease length after the last contact with the node. A new leader has had
 /// no contact yet, so it treats every node as alive for as long as its predecessor's leases may

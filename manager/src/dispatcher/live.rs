@@ -11,12 +11,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use tracing::debug;
 
-/// The open sessions, and when each node was last heard from. One lock, so that a node can't be
-/// declared down between its hello and the report of it.
+/// The open sessions, and when each node was last heard from. They share one lock, so that a node
+/// can't be declared down between sending its hello and that hello being reported.
 pub(super) struct Live {
     pub(super) sessions: BTreeMap<NodeId, Session>,
     pub(super) liveness: Liveness,
-    /// The last report that declares each node down, at least until it is written.
+    /// For each node, the last report that declares it down. It is kept at least until it is
+    /// written.
     pub(super) down_reports: BTreeMap<NodeId, Receipt>,
 }
 
@@ -25,7 +26,7 @@ pub(super) struct Session {
     /// Where the node calls from.
     pub(super) ip: IpAddr,
     pub(super) boot: Option<BootId>,
-    /// The number of the last roll call that it has answered.
+    /// The number of the last liveness check (roll call) that the node has answered.
     pub(super) answered: u64,
     pub(super) outbox: Arc<Outbox>,
 }

@@ -11,8 +11,8 @@ pub const TICK_PERIOD: Duration = Duration::from_millis(50);
 /// How long a node that has announced a restart may be silent.
 pub(super) const HOLD_MAX: Duration = Duration::from_secs(60);
 
-/// A check that is later than this was stalled, and nothing could be received during that time
-/// either.
+/// If a check runs more than this late, the leader was stalled, and could not receive anything
+/// during that time either.
 const LATENESS_IGNORED: Duration = Duration::from_millis(20);
 
 /// A leader that was stalled for this long has lost its connections, so every node gets a fresh
@@ -21,8 +21,9 @@ const LATENESS_FORGIVEN_ALL: Duration = Duration::from_secs(1);
 
 /// When each node was last heard from, counting only time in which this leader could receive.
 ///
-/// A leader whose own timer woke late (a stopped process, a busy machine) must not declare nodes
-/// down for its own lateness. So that lateness is subtracted from the silence of every node.
+/// A leader whose own timer fired late, because its process was stopped or its machine was busy,
+/// must not declare nodes down because of that delay. So the delay is subtracted from every node's
+/// time since last contact.
 #[derive(Debug, Clone)]
 pub struct Liveness {
     /// The contact time that is assumed for nodes that have not been heard yet.
@@ -31,7 +32,7 @@ pub struct Liveness {
     arrival: Option<LastContact>,
     nodes: BTreeMap<NodeId, LastContact>,
     last_look: Instant,
-    /// Sum of all lateness so far.
+    /// The total time for which this leader was stalled.
     deaf: Duration,
 }
 
@@ -39,7 +40,7 @@ pub struct Liveness {
 struct LastContact {
     at: Instant,
     deaf: Duration,
-    /// The contact was a good-bye.
+    /// The last contact was the node's shutdown notice.
     signed_off: bool,
 }
 
@@ -55,7 +56,7 @@ impl Liveness {
         }
     }
 
-    /// The node gave a sign of life.
+    /// Records that the node was heard from.
     pub fn record_contact(&mut self, node_id: NodeId, now: Instant) {
         let deaf = self.deaf;
         self.nodes.insert(node_id, LastContact { at: now, deaf, signed_off: false });
@@ -66,14 +67,14 @@ impl Liveness {
         self.arrival = Some(LastContact { at: now, deaf: self.deaf, signed_off: false });
     }
 
-    /// Whether the node has been in contact since this leader leads, if only to sign off.
+    /// Whether the node has contacted this leader at all, even if only to announce its shutdown.
     pub fn knows(&self, node_id: NodeId) -> bool {
         self.nodes.contains_key(&node_id)
     }
 
-    /// The node said good-bye. It no longer counts as in contact, but its silence begins only now.
-    /// Otherwise the watchdog would declare it down while the good-bye is on its way into the
-    /// store, and overwrite that.
+    /// Records that the node has announced its shutdown. It no longer counts as in contact, but its
+    /// node timeout starts only now. Otherwise the watchdog could declare it down while the
+    /// announcement is being committed, and overwrite it.
     pub fn signed_off(&mut self, node_id: NodeId, now: Instant) {
         self.nodes.insert(node_id, LastContact { at: now, deaf: self.deaf, signed_off: true });
     }
@@ -96,13 +97,15 @@ impl Liveness {
         }
     }
 
-    /// How long the node has been silent, as far as this leader could have heard it.
+    /// Returns how long the node has not been heard from, excluding time in which this leader could
+    /// not receive.
     pub fn silence(&self, node_id: NodeId, now: Instant) -> Duration {
         let contact = self.nodes.get(&node_id).copied().unwrap_or(self.started);
         self.since(contact, now)
     }
 
-    /// The part of [`Self::silence`] that is held against the node: see [`Self::extend_grace`].
+    /// Returns the part of [`Self::silence`] that counts towards the node timeout: see
+    /// [`Self::extend_grace`].
     pub fn unexcused_silence(&self, node_id: NodeId, now: Instant) -> Duration {
         let arrival = self.arrival.filter(|_| !self.knows(node_id));
         self.silence(node_id, now)

@@ -23,7 +23,7 @@ pub(super) struct Census {
     pub(super) silent: usize,
 }
 
-/// A time in which most nodes are unreachable.
+/// A period in which most nodes are unreachable.
 #[derive(Debug, Clone, Copy)]
 struct Episode {
     began: Instant,
@@ -37,8 +37,8 @@ struct Episode {
 pub(super) struct MassSilence(Option<Episode>);
 
 impl MassSilence {
-    /// Takes the newest count. While no node may be declared down, it returns the count that is the
-    /// reason.
+    /// Records the newest count. If no node may be declared down at present, returns the count that
+    /// is the reason.
     pub(super) fn observe(
         &mut self,
         census: Census,

@@ -1,17 +1,17 @@
 //! The dispatcher: streams assignments to each node, receives statuses, and detects unreachable
 //! nodes.
 //!
-//! The dispatcher runs on the leader only and keeps only the data that it received: sessions and
-//! heartbeats live in memory, and its decisions go into the store like every loop's. A closed
-//! connection means nothing on its own, because a daemon may come back; only silence for the node
-//! timeout makes a node DOWN.
+//! The dispatcher runs only on the leader. Sessions and heartbeats are kept in memory, and its
+//! decisions go into the store like those of every control loop. A closed connection alone means
+//! nothing, because the daemon may come back. A node is marked DOWN only when it has not been heard
+//! from for the node timeout.
 //!
 //! * `admission`: which machine gets the session, if several have a node's key.
 //! * [`assignments`]: which tasks a node must know, pure.
 //! * `backlog`: a session's reports, until the node's write budget allows them.
 //! * [`gate`]: the tasks whose stop request is held back, pure; `gate_loop` runs it.
 //! * [`liveness`]: how long each node has been silent, pure.
-//! * `mass_silence`: whether so many nodes are silent that none is declared down, pure.
+//! * `mass_silence`: whether so many nodes are unreachable that none is declared down, pure.
 //! * `outbox`: a session's unsent changes, coalesced per task.
 //! * `router`: follows the store and fills the outboxes of the nodes concerned.
 //! * [`watchdog`]: declares unreachable nodes down.

@@ -1,5 +1,5 @@
-//! Answers the heartbeats that a node sends beside its session, on the same conditions as those
-//! within it.
+//! Answers the heartbeats that a node sends outside its session stream, under the same conditions
+//! as those in the stream.
 
 use super::leases::{Unanswered, is_refused};
 use super::term::Term;

@@ -87,7 +87,7 @@ fn route(term: &Term, batch: &ChangeBatch, known: &mut Vec<ManagerPeer>) {
         live.sessions.values().for_each(|session| session.outbox.managers());
     }
     drop(live);
-    // One entry is one message: an outbox is woken once, after all of its tasks are in.
+    // Send one message per log entry: wake each outbox once, after all of its tasks were added.
     filled.values().for_each(|outbox| outbox.wake());
 }
 

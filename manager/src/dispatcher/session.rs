@@ -41,8 +41,8 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// ones within this period are batched.
 const CHANGES_PERIOD: Duration = Duration::from_millis(4);
 
-/// The batch number that stands for a hold among the batches that wait for the store. A node
-/// numbers its batches of statuses from 1, so they never collide with it.
+/// The batch number that represents a hold among the batches that are waiting to be stored. A node
+/// numbers its status batches from 1, so they never collide with it.
 const HOLD_BATCH: u64 = u64::MAX;
 
 /// Why a session ended early.
@@ -54,7 +54,7 @@ enum SessionError {
     /// The node broke the protocol.
     #[error("{0}")]
     Protocol(&'static str),
-    /// The node sent a message of which nothing can be kept.
+    /// The node sent a message that was rejected entirely.
     #[error(transparent)]
     Refused(#[from] RpcError),
     /// No majority has confirmed that this manager leads.
@@ -78,7 +78,7 @@ struct Active {
     trust: Option<Trust>,
     /// The heartbeat period and the timeouts that were last sent to the node.
     sent_heartbeats: Option<Heartbeats>,
-    /// Whether the node was last told to close the cloud's metadata service.
+    /// Whether the node was last told to block access to the cloud's metadata service.
     sent_closed_metadata: bool,
     lease: SessionLease,
     /// The wait that the node has asked for with [`NodeMessage::AwaitDrained`].
@@ -153,9 +153,9 @@ pub(super) async fn run(term: Arc<Term>, peer: Peer, mut stream: RpcStream) {
     }
 }
 
-/// The answer to a caller whose id and key are not a node's. A manager that leads since a moment
-/// ago may not have applied yet that it has joined, and a removal ends all of the node's tasks: so
-/// it is announced only after a majority has confirmed this leader's view.
+/// Returns the response to a caller whose id and key match no node. A newly elected leader may not
+/// have applied the node's join yet, and a node that is told it was removed ends all its tasks. So
+/// the removal is announced only after a majority has confirmed this leader's view.
 async fn refusal(term: &Term, caller: &PeerIdentity) -> Option<ManagerMessage> {
     let context = &term.context;
     let knows = || {
@@ -173,8 +173,8 @@ async fn refusal(term: &Term, caller: &PeerIdentity) -> Option<ManagerMessage> {
     }
 }
 
-/// The answer to a machine that has the node's key, but may not act as the node. One that is too
-/// old to name its boot can't be told from another.
+/// Returns the response to a machine that has the node's key, but may not act as the node. A daemon
+/// that is too old to report its boot id can't be distinguished from another machine.
 async fn refusal_of_machine(
     term: &Term,
     node_id: NodeId,
@@ -196,7 +196,7 @@ fn closes_cloud_metadata(state: &State) -> bool {
         .is_some_and(|cluster| cluster.spec.cloud_metadata == Some(CloudMetadata::Closed))
 }
 
-/// Every message of a node passes here before anything looks at it.
+/// Validates a message from a node. Every message passes through here before it is used.
 fn check(term: &Term, node_id: NodeId, it: NodeMessage) -> Result<Checked<NodeMessage>, RpcError> {
     let state = &*term.context.store.view();
     let now = term.context.clock.now();
@@ -230,8 +230,8 @@ async fn dismiss(node_id: NodeId, mut stream: RpcStream, farewell: &ManagerMessa
     if let Err(err) = stream.send(farewell).await.and(stream.finish().await) {
         debug!(%node_id, err = &err as &dyn std::error::Error, "the node left before it was notified");
     }
-    // A node reads the farewell only once it has sent all of its hello, which may be longer than
-    // its window.
+    // A node reads the rejection only after it has sent its whole hello, which may be larger than
+    // its flow control window.
     if let Ok((mut rest, _write)) = stream.into_bytes().await {
         let mut sink = tokio::io::sink();
         drop(tokio::time::timeout(HELLO_TIMEOUT, tokio::io::copy(&mut rest, &mut sink)).await);
@@ -274,15 +274,16 @@ impl Active {
         }
     }
 
-    /// Opens with the session's terms and all that the node must know.
+    /// Sends the opening messages: the session's settings and the node's complete assignments.
     async fn welcome(&mut self) -> Result<(), SessionError> {
         let state = self.term.context.store.view();
         self.send_terms(&state).await?;
         let managers = manager_peers(&state);
         self.send(&ManagerMessage::Managers(managers, state.version())).await?;
-        // The node may come from a newer leader, of which this one does not know yet. It would then
-        // remove the tasks that only the newer leader has given it. The terms have been sent
-        // already, because the node waits only a second for them.
+        // The node may have been connected to a newer leader that this one does not know of yet.
+        // Stale assignments would make it remove the tasks that only the newer leader has given it.
+        // The session's settings were sent before this check, because the node waits only a second
+        // for them.
         if let Err(err) = self.term.context.consensus.read_barrier().await {
             self.send(&ManagerMessage::Closed(err.to_string())).await?;
             return Err(SessionError::Unconfirmed(err));
@@ -514,8 +515,8 @@ impl Active {
         self.term.writer.report(Report { actions, ack })
     }
 
-    /// A node without budget is not signed off. It is declared down once it has been unreachable
-    /// for the node timeout.
+    /// If the node has no write budget left, its shutdown notice is not recorded. It is then
+    /// declared down once it has been unreachable for the node timeout.
     fn goodbye(&self) {
         let node_id = self.node_id;
         let status = NodeStatus {

@@ -24,7 +24,7 @@ pub(super) struct Term {
     pub(super) writer: Writer,
     /// How many roll calls were made.
     pub(super) roll_calls: AtomicU64,
-    /// Wakes the watchdog, because a node was heard that the store does not show as ready.
+    /// Wakes the watchdog when a node that the store does not show as ready is heard from.
     pub(super) revival: Notify,
     pub(super) cancel: CancellationToken,
 }
@@ -44,8 +44,8 @@ impl Term {
         let was_present =
             state.node(node_id).is_some_and(|node| node.description.is_some() && !node.is_down());
         let mut live = self.live.lock();
-        // Thousands of nodes take a while to reach a new leader. As long as they arrive, the others
-        // may be in the queue.
+        // Thousands of nodes take a while to connect to a new leader. As long as nodes keep
+        // arriving, the rest may just be queued, so extend their timeout.
         if state.slowdown() > 1 && was_present && !live.liveness.knows(node_id) {
             live.liveness.extend_grace(Instant::now());
         }
@@ -57,8 +57,8 @@ impl Term {
         (id, outbox)
     }
 
-    /// Asks the node's session for a sign of life, and returns the number that the answer will
-    /// have. A heartbeat is no proof, because it may have been on its way since before a reboot.
+    /// Sends a liveness check over the node's session, and returns the number that the response
+    /// will carry. A heartbeat is not enough proof, because it may have been sent before a reboot.
     pub(super) fn call_roll(&self, node_id: NodeId) -> u64 {
         let live = self.live.lock();
         let number = self.roll_calls.fetch_add(1, Ordering::Relaxed) + 1;
@@ -76,16 +76,17 @@ impl Term {
         }
     }
 
-    /// Whether the operator has chosen another machine for the node than the one with this boot.
+    /// Whether the operator has chosen a different machine for the node than the one with this boot
+    /// id.
     pub(super) fn is_replaced(&self, node_id: NodeId, boot: Option<BootId>) -> bool {
         let state = self.context.store.view();
         state.node(node_id).zip(boot).is_some_and(|(node, boot)| node.choice_about(boot).is_some())
     }
 
-    /// Whether the decision that the node is down is on its way into the store. It gets no lease
-    /// then: the wait for its fenced tasks assumes that the last one began a node timeout before
-    /// the decision. Ask this before taking a view, or a decision that commits in between is in
-    /// neither.
+    /// Whether the decision that the node is down is being committed. The node gets no lease during
+    /// that time, because the wait for its fenced tasks assumes that its last lease began a node
+    /// timeout before the decision. Call this before taking a view; otherwise a decision that
+    /// commits in between is missed by both.
     pub(super) fn is_going_down(&self, node_id: NodeId) -> bool {
         self.live.lock().down_reports.get(&node_id).is_some_and(Receipt::is_pending)
     }
@@ -103,7 +104,8 @@ impl Term {
         }
     }
 
-    /// A sign of life within session `id`; false if the session was replaced.
+    /// Records that the node was heard from in session `id`. Returns false if that session was
+    /// replaced.
     pub(super) fn record_contact(&self, node_id: NodeId, id: SessionId) -> bool {
         let mut live = self.live.lock();
         let current = live.sessions.get(&node_id).is_some_and(|session| session.id == id);

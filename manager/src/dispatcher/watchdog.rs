@@ -23,8 +23,8 @@ const UNKNOWN_AFTER: Duration = Duration::from_secs(1);
 /// A node counts as alive if it was heard within this time.
 const ALIVE_SILENCE_MAX: Duration = Duration::from_secs(1);
 
-/// Time between two looks while every node is on time. A stall of the leader that is shorter than
-/// this may go unseen.
+/// The time between checks while all nodes send their heartbeats on time. A shorter stall of the
+/// leader may go unnoticed.
 const CALM_PERIOD: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(term: &Term) {
@@ -42,7 +42,8 @@ pub(super) async fn run(term: &Term) {
             let outage = mass_silence.observe(look.census(), now, state.slowdown());
             let actions = look.outcomes(outage, &mut reported);
             pause = if reported.is_empty() { look.pause() } else { look.tick() };
-            // Queued under the lock: a hello that comes later is written later.
+            // Queue while holding the lock, so that a hello that arrives later is also written
+            // later.
             if !actions.is_empty() && !report(term, &mut live, actions) {
                 reported.clear();
             }
@@ -132,8 +133,8 @@ impl<'a> LivenessCheck<'a> {
 
     /// Whether the node should be sending heartbeats, so that its silence means a fault.
     fn is_expected(&self, node: &Node) -> bool {
-        // A hold is counted in silence, not by its stored time: wall clocks jump, and it may have
-        // extended the lease.
+        // Measure a hold by the time since the last contact, not by its stored time. Wall clocks
+        // can jump, and the hold may have extended the lease.
         let hold = HOLD_MAX.max(HELD_LEASE + self.down_limit);
         let is_held = node.hold_until.is_some() && self.silence(node) < hold;
         // A node that was added but has never connected has no tasks to lose.
@@ -141,9 +142,9 @@ impl<'a> LivenessCheck<'a> {
         !node.is_down() && !is_held && !never_came
     }
 
-    /// Nodes that are cut off together have sent their last heartbeats at different moments.
-    /// Counting from half the node timeout includes all of them before the first would be declared
-    /// down.
+    /// Counts the unreachable nodes. Nodes that are cut off together sent their last heartbeats at
+    /// different moments. Counting a node from half the node timeout includes all of them before
+    /// the first would be declared down.
     fn census(&self) -> Census {
         let expected = self.state.nodes().filter(|node| self.is_expected(node));
         expected.fold(Census::default(), |count, node| Census {
@@ -183,8 +184,8 @@ impl<'a> LivenessCheck<'a> {
         }
         let slowdown = self.state.slowdown();
         if node.status.state == NodeState::Ready {
-            // The rebalancer relies on a dead node not being ready after the node timeout, however
-            // many others arrive.
+            // The rebalancer relies on a dead node no longer being ready after the node timeout,
+            // even while other nodes are still connecting.
             let is_late = silence >= UNKNOWN_AFTER * slowdown
                 || self.liveness.silence(node.id, self.now) >= self.down_limit;
             return (!is_in_contact && is_late).then_some(NodeLiveness::NoContact);
@@ -215,8 +216,8 @@ impl<'a> LivenessCheck<'a> {
                 (NodeState::Down, format!("no heartbeat for {:.1} s", silence.as_secs_f64()))
             }
         };
-        // The session's own report may be on its way into the store, and this one must not undo its
-        // address.
+        // The session's own report may not be committed yet, and this report must not overwrite the
+        // address in it.
         let addr = self.sessions.get(&node.id).map(|session| session.ip.to_string());
         NodeStatus { state, message, addr: addr.unwrap_or_else(|| node.status.addr.clone()) }
     }

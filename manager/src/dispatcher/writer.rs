@@ -137,7 +137,7 @@ async fn write(context: &Context, actions: &[StoreAction]) -> bool {
                 warn!(err = %err, "a report was refused");
                 rest = &rest[piece.len()..];
             }
-            // Every report may be repeated: it only states an observation.
+            // It is safe to retry a report, because it only states an observation.
             Err(err @ (ProposeError::NoQuorum { .. } | ProposeError::Unknown { .. })) => {
                 debug!(err = %err, "reports are delayed");
                 tokio::time::sleep(RETRY_PERIOD).await;

@@ -11,7 +11,7 @@ use shoal_store::State;
 
 const TOKEN_BYTES_MAX: usize = 1024;
 
-/// Why a provider or a CA can't be asked with these settings.
+/// Why these settings can't be used to call a provider or a CA.
 #[derive(Debug, thiserror::Error)]
 pub enum AccessError {
     /// The name is not repeated, because a user may have given the token itself.
@@ -32,12 +32,13 @@ pub enum AccessError {
     Roots,
 }
 
-/// The cluster's provider of DNS. A hook answers only DNS-01: see [`DnsProvider::keeps_records`].
+/// Returns the cluster's DNS provider. A hook handles only DNS-01 challenges: see
+/// [`DnsProvider::keeps_records`].
 pub fn dns_provider(state: &State) -> Option<&DnsProvider> {
     Some(&state.issuers()?.settings.dns.as_ref()?.provider)
 }
 
-/// Refuses an access to an API with which no request could succeed. It asks nobody.
+/// Rejects API access settings with which no request could succeed. It makes no network request.
 pub fn check_access(state: &State, access: &ApiAccess) -> Result<(), AccessError> {
     if access.url.as_deref().is_some_and(|url| !is_plain_url(url)) {
         return Err(AccessError::Url);
@@ -45,7 +46,7 @@ pub fn check_access(state: &State, access: &ApiAccess) -> Result<(), AccessError
     token(state, access).map(drop)
 }
 
-/// Whether a path can be appended to the URL, and it has no place for credentials but its path.
+/// Whether a path can be appended to the URL, and only its path could contain credentials.
 pub(crate) fn is_plain_url(text: &str) -> bool {
     Url::parse(text).is_ok_and(|url| {
         matches!(url.scheme(), "http" | "https")
@@ -81,7 +82,7 @@ pub(crate) fn secret_text(state: &State, name: &str) -> Result<String, AccessErr
     Ok(String::from_utf8_lossy(&secret.newest.data.0).trim().to_owned())
 }
 
-/// The key in a secret. CAs write theirs in one alphabet of Base64, and DNS servers in the other.
+/// Decodes the key in a secret. CAs and DNS servers use different Base64 alphabets for their keys.
 pub(crate) fn secret_key(state: &State, name: &str) -> Result<Vec<u8>, AccessError> {
     let text = secret_text(state, name)?.replace('-', "+").replace('_', "/");
     let key = BASE64_STANDARD_NO_PAD.decode(text.trim_end_matches('='));

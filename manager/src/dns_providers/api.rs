@@ -19,7 +19,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 const BODY_BYTES_MAX: u64 = 4 << 20;
 const QUOTE_CHARS_MAX: usize = 300;
 const PAGES_MAX: u64 = 100;
-/// With fewer requests left at the provider, only urgent ones go out at full speed.
+/// When the provider's rate limit has fewer requests left than this, only urgent requests are sent
+/// at full speed.
 const RESERVED_REQUESTS: u64 = 100;
 
 /// What differs between the APIs.
@@ -27,7 +28,7 @@ pub(super) struct Dialect {
     pub(super) name: &'static str,
     pub(super) url: &'static str,
     pub(super) share: Share,
-    /// The pause after a status 429 that names none.
+    /// The pause after a 429 response that doesn't specify one.
     pub(super) pause: Duration,
     /// The JSON pointer to the code of an error. `message_at` points to its message, and
     /// `last_page_at` to the number of a list's last page.
@@ -44,8 +45,8 @@ pub(super) struct Dialect {
 #[derive(Default)]
 pub(super) struct Account {
     limit: Mutex<Limit>,
-    /// The zones, and when they were listed. The lock is held during the listing, so that one
-    /// serves all who wait.
+    /// The zones, and when they were listed. The lock is held during the listing, so that all
+    /// waiting callers share one listing.
     pub(super) zones: tokio::sync::Mutex<Option<(Instant, Vec<Zone>)>>,
 }
 
@@ -183,7 +184,7 @@ impl Api {
     }
 }
 
-/// A number or a string as text, and nothing for any other value.
+/// Converts a number or a string to text. Any other value gives empty text.
 fn word(value: &Value) -> String {
     match value {
         Value::Number(number) => number.to_string(),

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use shoal_model::ingress::dns_record::{Record, RecordData};
 use std::time::Duration;
 
-/// Cloudflare allows 1200 requests in five minutes, and blocks all of the user's tokens for five
-/// minutes after more.
+/// Cloudflare allows 1200 requests in five minutes. Beyond that, it blocks all of the user's tokens
+/// for five minutes.
 pub(super) const DIALECT: Dialect = Dialect {
     name: "Cloudflare",
     url: "https://api.cloudflare.com/client/v4",
@@ -30,7 +30,8 @@ const RECORD_IS_GONE: &[&str] = &["81044"];
 const AUTOMATIC: u64 = 1;
 const AUTOMATIC_TTL: Duration = Duration::from_secs(300);
 
-/// Active zones come last, and so win over a namesake that is still pending or has moved away.
+/// Active zones come last, so they take precedence over a zone of the same name that is pending or
+/// has moved.
 pub(super) async fn zones(api: &Api) -> Result<Vec<Zone>, ProviderError> {
     let mut listed = api.list("/zones?per_page=50", "result").await?;
     listed.sort_by_key(|zone| zone["status"] == "active");
@@ -52,8 +53,8 @@ pub(super) async fn list(
     for listed in api.list(&path, "result").await? {
         let text = |field: &str| listed[field].as_str().ok_or_else(|| api.malformed());
         let Some(data) = parse_value(text("type")?, text("content")?) else { continue };
-        // The API gives names outside of ASCII in Unicode. Any other name means that it has ignored
-        // the filter.
+        // The API returns non-ASCII names in Unicode. An ASCII name that differs from the requested
+        // one means that the API has ignored the filter.
         if text("name")?.is_ascii() && canonical(text("name")?) != name {
             continue;
         }

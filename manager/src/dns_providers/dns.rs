@@ -29,16 +29,16 @@ const ALIASES_MAX: usize = 8;
 const ZONES_AGE_MAX: Duration = Duration::from_secs(600);
 const NO_ZONE_AGE_MAX: Duration = Duration::from_secs(15);
 
-/// Makes clients, and remembers each token's limit and zones between them. Clones share that
-/// memory.
+/// Creates clients, and caches each token's rate limit state and zones across them. Clones share
+/// the cache.
 #[derive(Clone, Default)]
 pub struct Providers {
     /// By a hash of the API's URL and the token.
     accounts: Arc<Mutex<BTreeMap<Vec<u8>, Arc<Account>>>>,
 }
 
-/// A client of the cluster's provider of DNS, with the settings and the token of one moment. Make
-/// one for each job.
+/// A client for the cluster's DNS provider, with a snapshot of its settings and token. Create one
+/// for each job.
 pub struct Dns(Backend);
 
 enum Backend {
@@ -59,8 +59,8 @@ pub fn ttl_min(provider: &DnsProvider) -> Duration {
 const API_TTL_MIN: Duration = Duration::from_secs(60);
 
 impl Providers {
-    /// A client of [`dns_provider`]. It asks nobody yet. Fails with `NotSetUp` if there is none, or
-    /// only a hook.
+    /// Returns a client for [`dns_provider`], without making a request. Fails with `NotSetUp` if
+    /// there is no provider, or only a hook.
     pub fn dns(&self, state: &State, clock: &Arc<dyn WallClock>) -> Result<Dns, ProviderError> {
         self.dns_at(dns_provider(state).ok_or(ProviderError::NotSetUp)?, state, clock)
     }
@@ -123,8 +123,8 @@ impl Providers {
 }
 
 impl Dns {
-    /// The innermost of the provider's zones that holds `name`, or the error `NoZone`. The zones of
-    /// an API are listed once in ten minutes, so this seldom costs a request.
+    /// Returns the provider's innermost zone that contains `name`, or the error `NoZone`. An API's
+    /// zone list is cached for ten minutes, so this seldom costs a request.
     pub async fn zone_of(&self, name: &str) -> Result<Zone, ProviderError> {
         check_name(name)?;
         let (found, provider) = match &self.0 {
@@ -141,8 +141,8 @@ impl Dns {
         found.ok_or_else(|| ProviderError::NoZone { provider, name: name.to_owned() })
     }
 
-    /// The addresses, texts and the alias of exactly this name, sorted. What a wildcard would
-    /// answer for it is not among them. It costs one request to an API.
+    /// Returns the address, TXT and CNAME records of exactly this name, sorted. Records that a
+    /// wildcard would supply are not included. It costs one API request.
     pub async fn list(&self, zone: &Zone, name: &str) -> Result<Vec<Record>, ProviderError> {
         check_name(name)?;
         let mut found: Vec<Record> = match &self.0 {
@@ -157,9 +157,9 @@ impl Dns {
         Ok(found)
     }
 
-    /// Changes the records of a name. A DNS server does so at once. An API first adds and then
-    /// removes, so that the name never lacks an address; only an alias has to go first, because it
-    /// tolerates no other record beside it.
+    /// Changes the records of a name. A DNS server does so atomically. With an API, records are
+    /// first added and then removed, so that the name always has an address. Only a CNAME is
+    /// removed first, because it can't coexist with other records.
     ///
     /// To keep a name behind Cloudflare's proxy, give new addresses the `is_proxied` that
     /// [`Self::list`] has shown. A proxied record's life is always 300 s.
@@ -181,8 +181,8 @@ impl Dns {
         self.send(zone, name, Edit { add: &added, remove: &others }).await
     }
 
-    /// The name at the end of the aliases that begin at `name`, with its zone. The provider is
-    /// asked about its own names, and the machine's resolver about all others.
+    /// Follows the CNAME chain from `name`, and returns the final name with its zone. The provider
+    /// is queried for its own names, and the machine's resolver for all others.
     pub async fn follow_aliases(&self, name: &str) -> Result<(Zone, String), ProviderError> {
         let mut current = name.to_owned();
         for _ in 0..=ALIASES_MAX {
@@ -217,8 +217,8 @@ impl Dns {
         Ok(None)
     }
 
-    /// Whether a question for `name` is answered with a record of the type of `like`, perhaps from
-    /// a wildcard. An API can't tell, so the machine's resolver is asked instead.
+    /// Whether a query for `name` returns a record of the same type as `like`, perhaps from a
+    /// wildcard. An API can't tell, so the machine's resolver is queried instead.
     pub async fn answers(&self, name: &str, like: &RecordData) -> Result<bool, ProviderError> {
         let records = match &self.0 {
             Backend::Server(server) => server.ask(name, type_of(like)).await?.records,

@@ -1,4 +1,4 @@
-//! Why a provider has not done what it was asked.
+//! Errors from calls to a provider.
 
 use super::access::AccessError;
 use std::time::Duration;
@@ -16,16 +16,16 @@ pub enum ProviderError {
     Access(#[from] AccessError),
     #[error("`{name}` is not a name that DNS can hold")]
     Name { name: String },
-    /// The name is somebody else's business, or the token may not see its zone.
+    /// The provider doesn't host the name's zone, or the token may not see the zone.
     #[error("{provider} has no zone for `{name}`")]
     NoZone { provider: String, name: String },
     #[error("the aliases (CNAME) from `{name}` form a loop, or too long a chain")]
     AliasLoop { name: String },
-    /// No connection, no answer in time, a failure of the server, or an object that is busy. It is
-    /// likely to pass.
+    /// A connection failure, a timeout, a server error, or a busy object. The error is probably
+    /// temporary.
     #[error("{provider} is not available: {cause}")]
     Unavailable { provider: String, cause: String },
-    /// The provider's limit of requests, or our own share of it, is used up.
+    /// The provider's rate limit, or our own share of it, is used up.
     #[error("the rate limit of {provider} is reached")]
     Limited { provider: String, retry_after: Duration },
     /// The token or the key is wrong, or lacks a right.

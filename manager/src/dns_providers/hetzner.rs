@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Hetzner allows a project 3600 requests at once, and then one in each second.
+/// Hetzner allows a project a burst of 3600 requests, and then one per second.
 pub(super) const DIALECT: Dialect = Dialect {
     name: "Hetzner",
     url: "https://api.hetzner.cloud/v1",
@@ -41,7 +41,8 @@ pub struct Hetzner {
 struct RecordSet {
     kind: String,
     ttl: Option<u64>,
-    /// Each with its value as the API spells it, which a removal has to repeat.
+    /// Each record with its value exactly as the API returned it, which a removal request has to
+    /// repeat.
     records: Vec<(RecordData, String)>,
 }
 
@@ -169,7 +170,7 @@ fn read_set(set: &Value, zone: &Zone) -> Option<RecordSet> {
     for record in set["records"].as_array()? {
         let value = record["value"].as_str()?;
         let data = match parse_value(kind, value) {
-            // As in a zone file, a name without the last dot is below the zone.
+            // As in a zone file, a name without a trailing dot is relative to the zone.
             Some(RecordData::Alias(_)) if value == "@" => RecordData::Alias(zone.name.clone()),
             Some(RecordData::Alias(head)) if !value.ends_with('.') => {
                 RecordData::Alias(format!("{head}.{}", zone.name))

@@ -9,18 +9,19 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
-/// Our share of a provider's limit: `burst` requests at once, and then one in each `interval`.
+/// Our share of a provider's rate limit: a burst of `burst` requests, and then one per `interval`.
 #[derive(Clone, Copy)]
 pub(super) struct Share {
     pub(super) burst: u32,
     pub(super) interval: Duration,
 }
 
-/// Whether a request may use the part of the limit that the share leaves.
+/// Whether a request may exceed our share of the provider's rate limit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
     Usual,
-    /// Users are waiting for it. Only the provider's own refusal holds it back.
+    /// Users are waiting for the request. It is delayed only if the provider itself reports a rate
+    /// limit.
     Urgent,
 }
 
@@ -34,7 +35,8 @@ pub(super) struct Limit {
 }
 
 impl Limit {
-    /// Takes a turn, and returns the wait for it. The error is the time after which to ask again.
+    /// Reserves a request, and returns how long to wait before sending it. The error is the time
+    /// after which to try again.
     pub(super) fn take(
         &mut self,
         share: Share,
@@ -56,14 +58,15 @@ impl Limit {
         Ok(wait)
     }
 
-    /// Obeys the provider's wish for a pause, within bounds. Returns the length of the pause.
+    /// Applies a pause that the provider has requested, within limits. Returns the length of the
+    /// pause.
     pub(super) fn pause(&mut self, asked: Duration, now: Instant) -> Duration {
         let pause = asked.clamp(PAUSE_MIN, PAUSE_MAX);
         self.paused_until = self.paused_until.max(Some(now + pause));
         pause
     }
 
-    /// Gives up the burst, because others have used most of the limit.
+    /// Gives up the remaining burst, because other clients have used most of the rate limit.
     pub(super) fn slow_down(&mut self, share: Share, now: Instant) {
         self.full_at = self.full_at.max(Some(now + share.interval * share.burst));
     }

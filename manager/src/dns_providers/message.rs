@@ -1,4 +1,4 @@
-//! DNS messages: questions, their answers, and the parts of updates (RFC 1035, RFC 2136).
+//! DNS messages: queries, responses, and the parts of updates (RFC 1035, RFC 2136).
 
 use super::zone::{STRING_BYTES_MAX, canonical};
 use shoal_model::ingress::dns_record::{Record, RecordData};
@@ -24,15 +24,15 @@ pub(super) const NOT_AUTHORIZED: u8 = 9;
 
 const HEADER_BYTES: usize = 12;
 
-/// What a server says to a question.
+/// A server's response to a query.
 pub(super) struct Answer {
     pub(super) code: u8,
     pub(super) is_authoritative: bool,
-    /// The records of the name itself, without those at the end of an alias.
+    /// The records of the name itself, without those of a CNAME's target.
     pub(super) records: Vec<Record>,
-    /// All addresses in the answer, also those at the end of an alias.
+    /// All addresses in the response, including those of a CNAME's target.
     pub(super) addresses: Vec<IpAddr>,
-    /// The owner of the SOA record in the answer. After an alias, that is the zone of its end.
+    /// The owner of the SOA record in the response. After a CNAME, that is the target's zone.
     pub(super) zone: Option<String>,
 }
 
@@ -125,7 +125,7 @@ pub(super) fn words(values: &[u16]) -> Vec<u8> {
     values.iter().flat_map(|value| value.to_be_bytes()).collect()
 }
 
-/// The length of a list, if a message can state it.
+/// Returns the length of a list, if it fits into a message's count field.
 pub(super) fn count<T>(list: &[T]) -> io::Result<u16> {
     u16::try_from(list.len()).map_err(io::Error::other)
 }

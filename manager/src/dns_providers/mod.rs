@@ -13,11 +13,11 @@
 //! ```
 //!
 //! * Names are in lower case, without the last dot. `*.example.com` is a name like any other.
-//! * Every call ends within a bounded time, and may be repeated. Nothing here retries: the caller
-//!   does, and waits at least for [`ProviderError::retry_after`]. Until then every call with that
-//!   token fails without a request.
-//! * A token goes only to the API's own URL. No redirect is followed, and no error holds a token.
-//!   An error does quote the provider, so its text belongs in the quote of a condition.
+//! * Every call has a timeout, and is safe to retry. Nothing here retries: the caller does, after
+//!   waiting at least [`ProviderError::retry_after`]. Until then, every call with that token fails
+//!   without sending a request.
+//! * A token is sent only to the API's own URL. No redirect is followed, and no error contains a
+//!   token. An error does quote the provider, so its text belongs in a condition's `quote`.
 //!
 //! The tests' stand-ins for both APIs are in `tests/it/ingress/provider_api.py`, and
 //! `providers.sh` there starts them.

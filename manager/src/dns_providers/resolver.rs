@@ -18,7 +18,7 @@ const RECURSION_DESIRED: u16 = 1 << 8;
 /// The local resolver of systemd, which also answers from `/etc/hosts`.
 const SYSTEMD_STUB: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 53));
 
-/// What the world sees at `name`.
+/// Looks up the records of `name` as the public sees them.
 pub(super) async fn lookup(name: &str, kind: u16) -> Result<Vec<Record>, ProviderError> {
     let answer = first_answer(&read_resolvers("/etc/resolv.conf").await, name, kind).await;
     answer.map(|answer| answer.records).ok_or_else(|| ProviderError::Unavailable {
@@ -27,7 +27,7 @@ pub(super) async fn lookup(name: &str, kind: u16) -> Result<Vec<Record>, Provide
     })
 }
 
-/// The addresses to which `name` leads clients. There are none if no resolver answers.
+/// Returns the addresses that `name` resolves to for clients, or none if no resolver responds.
 pub(crate) async fn addresses_in_dns(name: &str) -> BTreeSet<IpAddr> {
     let mut resolvers = read_resolvers("/etc/resolv.conf").await;
     if resolvers.contains(&SYSTEMD_STUB) {

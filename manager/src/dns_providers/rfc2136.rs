@@ -1,7 +1,7 @@
 //! A DNS server that takes signed updates (RFC 2136, RFC 8945), over TCP.
 //!
-//! The signatures of answers are not verified. Whoever can forge an answer on this connection can
-//! also drop the update.
+//! The signatures of responses are not verified. An attacker who can forge a response on this
+//! connection could also drop the update.
 
 use super::error::ProviderError;
 use super::message::{
@@ -111,8 +111,8 @@ impl Server {
         }
     }
 
-    /// Whether the name has records of its own. An answer to a question may come from a wildcard,
-    /// but the prerequisite of an update takes names literally. This update changes nothing.
+    /// Whether the name has records of its own. A query's response may come from a wildcard, but an
+    /// update's prerequisite matches names literally. So this sends an update that changes nothing.
     async fn is_in_use(&self, zone: &Zone, name: &str) -> Result<bool, ProviderError> {
         let owner = wire_name(name).map_err(|err| self.unavailable(&err))?;
         let prerequisite = [owner, words(&[TYPE_ANY, CLASS_ANY, 0, 0, 0])].concat();

@@ -1,5 +1,5 @@
-//! Zones, changes of their records, and the text form of values, which both APIs take from zone
-//! files.
+//! Zones, record changes, and the text form of record values. Both APIs use the zone file format
+//! for values.
 
 use shoal_model::ingress::dns_record::{Record, RecordData};
 
@@ -11,7 +11,7 @@ pub(super) const STRING_BYTES_MAX: usize = 255;
 pub struct Zone {
     /// The name of its apex.
     pub name: String,
-    /// Its place in the API's paths. Empty for a DNS server.
+    /// The zone's id in API paths. Empty for a DNS server.
     pub(super) id: String,
 }
 
@@ -21,7 +21,7 @@ pub struct Edit<'a> {
     /// The records to add. One that exists already gets the TTL and `is_proxied` given here. These
     /// must be the same for all addresses of a family.
     pub add: &'a [Record],
-    /// A record that is not there is no error. None of these may be in `add` too.
+    /// The records to remove. A missing record is not an error. None of these may also be in `add`.
     pub remove: &'a [RecordData],
 }
 

@@ -21,8 +21,8 @@ use shoal_store::{Change, ChangeKind, Entity};
 /// The attributes whose old and new values an update event reports, where the object has them.
 type Facts = Vec<(&'static str, Option<String>)>;
 
-/// The event of a change, if it has one. It names the recorded stack of its object, which decides
-/// who sees it.
+/// Returns the event for a change, if there is one. The event includes its object's recorded stack,
+/// which determines who may see it.
 pub(super) fn event(change: &Change, time: Timestamp) -> Option<Event> {
     let before = change.before.as_ref();
     let exists = change.after.is_some();
@@ -155,7 +155,8 @@ fn of_stack(old: Option<&Stack>, stack: &Stack, exists: bool, time: Timestamp) -
     Some(event)
 }
 
-/// An update is a new epoch: a move, a restore, a failover or a reset.
+/// An update event means that the volume has a new epoch: after a move, a restore, a failover or a
+/// reset.
 fn of_volume(
     old: Option<&Volume>,
     volume: &Volume,
@@ -257,8 +258,8 @@ fn of_dockers_object(change: &Change, time: Timestamp) -> Option<Event> {
     Some(event)
 }
 
-/// Tells that a move of a task begins or has failed. The failure's own text may quote an error that
-/// readers must not see.
+/// Returns a note that a task's move has started or failed. The failure's own text is omitted,
+/// because it may quote an error that readers must not see.
 fn move_note(old: &Service, new: &Service) -> Option<String> {
     let before = &old.rebalance;
     let after = &new.rebalance;
@@ -273,7 +274,7 @@ fn move_note(old: &Service, new: &Service) -> Option<String> {
     }
 }
 
-/// Tells the numbers by which requests have just failed a release, or promoted a canary.
+/// Returns a note with the request counts that have just failed a release or promoted a canary.
 fn outcome_note(old: &Service, new: &Service) -> Option<String> {
     let before = old.update_status.as_ref()?.score;
     let after = new.update_status.as_ref()?.score;

@@ -57,7 +57,7 @@ fn manager_events(
     for member in members.iter().filter(|member| member.voter) {
         let id = member.node_id;
         let (led, answered) = reported.get(&id).copied().unwrap_or((member.leader, true));
-        // Only the leader can tell that another manager is silent.
+        // Only the leader can tell that another manager is unreachable.
         let answers = member.reachable || (answered && !leads);
         reported.insert(id, (member.leader, answers));
         let now = SystemTime::now().into();

@@ -17,8 +17,8 @@ use shoal_model::Timestamp;
 use shoal_store::{WatchItem, Watcher};
 use std::sync::Arc;
 
-/// After so many events the sink catches up, so that its queue keeps space for the events of the
-/// engine.
+/// After this many events, wait for the sink to catch up, so that its queue keeps space for the
+/// engine's events.
 const BURST_EVENTS_MAX: usize = 512;
 
 /// Passes the events from now on to `sink`. The tasks are not cancelled with the manager's loops,
@@ -29,8 +29,8 @@ pub(crate) fn start(context: &Context, sink: Arc<dyn EventSink>) {
     shoal_spawn::spawn(managers::follow(store, Arc::downgrade(&context.consensus), sink));
 }
 
-/// Runs until the store closes. A starting manager replays the entries from before `since`, which
-/// had their events then.
+/// Runs until the store closes. A starting manager replays log entries from before `since`; their
+/// events were already emitted.
 async fn follow_store(mut watcher: Watcher, since: Timestamp, sink: Arc<dyn EventSink>) {
     let mut is_live = false;
     let mut count = 0_usize;

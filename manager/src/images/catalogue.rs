@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 #[derive(Default)]
 pub(super) struct Catalogue {
-    /// Each node's images, with the ticket of the stream that brought the list.
+    /// Each node's images, with the ticket of the stream that reported the list.
     lists: BTreeMap<NodeId, (u128, Vec<Arc<HeldImage>>)>,
     /// Under each digest, what each node has of it: one entry for each platform.
     holders: BTreeMap<Digest, BTreeMap<NodeId, Vec<Arc<HeldImage>>>>,
@@ -63,7 +63,8 @@ impl Catalogue {
         self.lists.get(&node).map_or(&[], |(_, list)| list)
     }
 
-    /// Whether no node has the image, and its repository is one that the cluster fills itself.
+    /// Whether no node has the image, and its repository holds images that the cluster builds
+    /// itself.
     pub(super) fn is_lost(&self, image: &Reference) -> bool {
         if image.digest().is_none_or(|digest| self.holders.contains_key(digest)) {
             return false;
@@ -84,7 +85,7 @@ impl Catalogue {
     }
 }
 
-/// The image, and each other platform that it keeps as an image of its own.
+/// Returns the image, and an entry for each other platform that it contains.
 fn each_platform(held: &Arc<HeldImage>) -> Vec<Arc<HeldImage>> {
     let mut all = vec![Arc::clone(held)];
     let Some(index) = &held.index else { return all };

@@ -1,5 +1,5 @@
-//! The nodes that are getting an image: their permissions, their sources, and which of them use the
-//! registry. Pure.
+//! Tracks the nodes that are downloading an image: their permissions, their sources, and which of
+//! them pull from the registry. Pure.
 
 use super::catalogue::{Catalogue, architecture, is_manager, is_trusted, task_images};
 use shoal_model::NodeId;
@@ -13,7 +13,7 @@ use shoal_model::storage::uploaded_mount::ANY_ARCHITECTURE;
 use shoal_store::State;
 use std::collections::BTreeMap;
 
-/// A node that has not asked for this long is no longer getting the image.
+/// A node that has sent no request for this long no longer counts as downloading the image.
 const MEMBER_SILENCE_MAX_MS: u64 = 3_000;
 const RELEASE_MS: u64 = 60_000;
 /// Maximum number of origins in one download plan.
@@ -36,7 +36,7 @@ pub(super) struct Downloads {
 #[derive(Default)]
 struct Download {
     members: BTreeMap<NodeId, Member>,
-    /// When a node was last sent to the registry.
+    /// When a node was last told to pull from the registry.
     appointed_ms: Option<u64>,
 }
 
@@ -82,8 +82,9 @@ impl Downloads {
         });
     }
 
-    /// A node goes to the registry if no origin is left for it. Origins that stall or lie are not
-    /// detected here: one starved node at a time goes there as well.
+    /// A node pulls from the registry if no origin is left for it. Origins that stall or lie are
+    /// not detected here. Instead, nodes that make no progress are also sent to the registry, one
+    /// at a time.
     pub(super) fn guide(
         &mut self,
         (state, catalogue): (&State, &Catalogue),
@@ -104,8 +105,8 @@ impl Downloads {
         let download = self.downloads.entry(key).or_default();
         download.expire(now_ms);
         let holders = catalogue.holders(&want.image);
-        // The digest of a manifest names the same blobs whoever asks, so the nodes that have it
-        // count whatever their architecture. The node itself refuses to run an image for another
+        // A manifest digest identifies the same blobs on every architecture, so all nodes that have
+        // it are valid sources. The receiving node itself refuses to run an image for another
         // platform, and says why.
         let holders = holders.filter(|(_, held)| {
             held.pin.digest == want.image || held.pin.platform.architecture == machine
@@ -143,9 +144,9 @@ impl Downloads {
     }
 }
 
-/// Whether the image comes from no registry. A plain worker's report is ignored if a manager or a
-/// builder has the image: it could make a manager record its copy as pulled, and that would put the
-/// builders' newer images out of the running.
+/// Whether the image was built in the cluster, not pulled from a registry. A plain worker's report
+/// is ignored if a manager or a builder has the image. Otherwise the worker could make a manager
+/// record its copy as pulled, which would disqualify the builders' newer images.
 fn is_home_made(state: &State, catalogue: &Catalogue, want: &DownloadState) -> bool {
     let holders = || catalogue.holders(&want.image);
     let has_trusted = holders().any(|(id, _)| is_trusted(state, id));
@@ -174,8 +175,8 @@ fn source(state: &State, node_id: NodeId, origin: bool) -> Option<ImagePeer> {
     Some(ImagePeer { node_id, addr, origin, key: Some(node.public_key_digest) })
 }
 
-/// The origins or the relays for `node`. Each node prefers others, and keeps them from one guide to
-/// the next.
+/// Chooses the origins or the relays for `node`. Different nodes prefer different sources, and each
+/// node's choice is stable from one download plan to the next.
 fn choose(
     state: &State,
     node: NodeId,

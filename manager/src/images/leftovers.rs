@@ -25,7 +25,7 @@ pub(super) fn leftovers(state: &State, node: NodeId, held: StackHoldings) -> Sta
         if let Allowed::Image(pattern) = allowed { Some(pattern.as_str()) } else { None }
     });
     let mut uses = Uses {
-        // Docker's client makes the services of a stack, and no record of it.
+        // The Docker CLI creates a stack's services, but no stack record.
         stacks: stacks.chain(state.services().filter_map(|service| service.stack())).collect(),
         services: state.services().map(|service| service.spec.name.as_str()).collect(),
         patterns: patterns.collect(),
@@ -48,7 +48,7 @@ pub(super) fn specs(state: &State) -> impl Iterator<Item = &ServiceSpec> {
 enum Claim {
     /// A version in a history, created at this time, has the image.
     History(Timestamp),
-    /// The image runs, is about to run, or was the one that ran before the present one.
+    /// The image is running, is about to run, or is the previous release.
     Needed,
 }
 
@@ -57,8 +57,8 @@ fn claims(state: &State) -> Vec<(&ServiceSpec, Claim)> {
     let mut all = Vec::new();
     for service in state.services() {
         all.extend(service.specs().map(|spec| (spec, Claim::Needed)));
-        // A change of a setting is no new release of the code, so the previous release is the last
-        // completed version with another image.
+        // Changing a setting doesn't release new code, so the previous release is the last
+        // completed version with a different image.
         let before = service.history.earlier.iter().rfind(|version| {
             version.rollout == Rollout::Completed
                 && version.spec.task.container.image != service.spec.task.container.image
@@ -87,17 +87,17 @@ struct Uses<'a> {
     services: BTreeSet<&'a str>,
     /// The patterns of image names that admins have allowed stacks to use.
     patterns: Vec<&'a str>,
-    /// The claims on images by the hexadecimal part of their digests. A digest finds its image
-    /// under any name.
+    /// The references to images, keyed by the hexadecimal part of the digest. A digest matches its
+    /// image under any name.
     digests: BTreeMap<&'a str, Claim>,
-    /// The claims on images that specs name by their id, or by its first digits.
+    /// The references to images that specs identify by id or id prefix.
     ids: BTreeMap<&'a str, Claim>,
     /// The names that have no digest.
     tags: BTreeMap<Reference, Claim>,
 }
 
 impl<'a> Uses<'a> {
-    /// Takes in the image of a spec. Few of them have to be parsed.
+    /// Records a spec's image reference. Few references have to be parsed.
     fn add(&mut self, image: &'a str, claim: Claim) {
         let raise = |known: &mut Claim| *known = claim.max(*known);
         let digits = image.rsplit(':').next().unwrap_or(image);
@@ -146,8 +146,8 @@ impl<'a> Uses<'a> {
         let mut expendable = BTreeSet::new();
         for ReleaseImage { service, is_borrowed, image } in &releases {
             let claim = self.claim(image);
-            // A borrowed copy that no spec or history refers to is skipped here, because the
-            // leader's orders about images decide whether it stays.
+            // Skip a borrowed copy that no spec or history refers to. The leader's image directives
+            // decide whether it is kept.
             let is_copy = *is_borrowed && claim.is_none();
             if claim != Some(Claim::Needed) && !is_copy && !is_kept(image, service) {
                 left_over.extend(claim.is_none().then(|| image.id.clone()));

@@ -1,8 +1,8 @@
 //! Tracks which node has which image, and tells nodes where to get one. See
 //! docs/explanations/images-in-a-cluster.md.
 //!
-//! This service runs on the leader and keeps nothing durable: a node's list lives as long as the
-//! stream that brought it. No byte of an image passes through here. A node's reports are trusted
+//! This service runs on the leader and persists nothing: a node's image list is kept only while the
+//! stream that reported it is open. No image data passes through here. A node's reports are trusted
 //! only as far as its role allows.
 
 mod catalogue;
@@ -36,17 +36,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a new leader waits for the lists of all nodes, times the slowdown. By then their
-/// streams to a dead leader have timed out.
+/// How long a new leader waits for all nodes' image lists, multiplied by the cluster's slowdown. By
+/// then their streams to a dead leader have timed out.
 const SETTLING_MS: u64 = 3_000;
-/// The time between two orders to a manager. It is shorter than for workers, because managers keep
-/// the spare copies of images.
+/// The time between two directives to a manager. It is shorter than for workers, because managers
+/// keep the spare copies of images.
 const MANAGER_ORDERS_PERIOD: Duration = Duration::from_secs(1);
 const WORKER_ORDERS_PERIOD: Duration = Duration::from_secs(5);
-/// Orders that ask for no work are repeated this rarely, in case the node has failed to save what
-/// services need.
+/// How often directives that request no work are repeated, in case the node has failed to save
+/// which images services need.
 const REPEAT_PERIOD: Duration = Duration::from_secs(10);
-/// A node that sends a list gets its next order this long after the last one, or at once.
+/// The minimum time between two directives to a node that sends a new list.
 const ORDERS_PAUSE_MIN: Duration = Duration::from_millis(200);
 
 /// Serves [`shoal_model::rpc::Method::Images`].
@@ -175,8 +175,8 @@ impl Tracker {
         }
     }
 
-    /// Comes before an answer by which a node removes something. A leader that has been replaced
-    /// must not give one.
+    /// Call this before any response that makes a node delete something. A leader that has been
+    /// replaced must not send such a response.
     async fn confirm_leadership(&self, caller: NodeId) -> Result<(), RpcError> {
         let confirmed = self.context.consensus.read_barrier().await;
         confirmed.map_err(|err| RpcError::new(ErrorCode::NotLeader, err.to_string()))?;
@@ -306,13 +306,13 @@ impl Tracker {
     }
 }
 
-/// The orders that a node has had since its last list, and when it got them.
+/// The last directives sent to a node since its last list, and when they were sent.
 #[derive(Default)]
 struct LastOrders(Option<(ImageDirectives, Instant)>);
 
 impl LastOrders {
-    /// Whether the node should get these orders. If so, they are recorded as sent. A node makes one
-    /// attempt for each message, so orders that ask for work are repeated.
+    /// Whether the node should be sent these directives. If so, they are recorded as sent. A node
+    /// makes only one attempt per message, so directives that request work are repeated.
     fn is_worth_sending(&mut self, orders: &ImageDirectives) -> bool {
         let is_known = |(last, at): &(ImageDirectives, Instant)| {
             last == orders && at.elapsed() < REPEAT_PERIOD

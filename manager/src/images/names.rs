@@ -1,4 +1,4 @@
-//! Which image a name stands for, among those that the nodes have. Pure.
+//! Resolves an image name among the images that the nodes have. Pure.
 
 use super::catalogue::{Catalogue, architecture, is_manager, is_trusted};
 use shoal_model::image::digest::Digest;
@@ -10,7 +10,7 @@ use shoal_model::{NodeId, Timestamp};
 use shoal_store::State;
 use std::cmp::Reverse;
 
-/// Maximum number of different contents that a dispute lists.
+/// The maximum number of different images that are listed when nodes disagree about a name.
 const CLAIMS_MAX: usize = 5;
 
 #[derive(Clone, Copy)]
@@ -19,13 +19,13 @@ struct Claim<'a> {
     node: NodeId,
     held: &'a HeldImage,
     at: Timestamp,
-    /// Whether the node is a manager or a builder. Other nodes could take any name by lying about
-    /// the time.
+    /// Whether the node is a manager or a builder. Other nodes could take over any name by
+    /// reporting a false time.
     is_trusted: bool,
 }
 
 impl Claim<'_> {
-    /// Whether this claim of a trusted node puts `other` out of the running.
+    /// Whether this candidate from a trusted node supersedes `other`.
     fn replaces(&self, other: &Self) -> bool {
         let own = self.held;
         let theirs = other.held;
@@ -39,9 +39,10 @@ impl Claim<'_> {
     }
 }
 
-/// The claims of the highest rank that no newer one replaces. Images made on workers compete with
-/// those made on managers. A worker's claim never counts for a repository that some node has from a
-/// registry. Against a builder's claim, that takes the word of a manager or a builder.
+/// Returns the highest-ranked candidates that no newer one supersedes. Images built on workers
+/// compete with those built on managers. A worker's candidate is ignored if some node has pulled
+/// that repository from a registry. A builder's candidate is ignored only if a manager or a builder
+/// reports such a pull.
 pub(super) fn resolve(
     state: &State,
     catalogue: &Catalogue,
@@ -87,8 +88,8 @@ pub(super) fn resolve(
     });
     let trusted: Vec<_> = found.iter().copied().filter(|it| it.is_trusted).collect();
     found.retain(|it| !trusted.iter().any(|other| other.replaces(it)));
-    // A task takes the first claim. Trust comes before the platform, so a worker gains nothing by
-    // its choice of one.
+    // A task uses the first candidate. Trust ranks above the platform, so a worker gains nothing by
+    // choosing which platform it reports.
     let is_foreign = |it: &Claim<'_>| {
         let others = it.held.index.iter().flat_map(|index| &index.manifests);
         let mut pins = others.chain([&it.held.pin]);
@@ -111,8 +112,8 @@ pub(super) fn resolve(
     Some(NameClaims { rank, claims, newest, essence, index })
 }
 
-/// What the nodes have under a digest. Its platforms decide where tasks may run, so a plain worker
-/// is heard only if no trusted node has the image.
+/// Describes the image that the nodes have under a digest. Its platforms determine where tasks may
+/// run, so a plain worker's report is used only if no trusted node has the image.
 fn describe(
     state: &State,
     catalogue: &Catalogue,

@@ -6,7 +6,7 @@ use shoal_model::{NodeId, ServiceId};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The needs of all services for `node`, which has the images `held`. A node learns nothing about
+/// Returns which of the images `held` on `node` any service needs. The node learns nothing about
 /// other images.
 pub(super) fn needs<'a>(
     state: &State,
@@ -36,7 +36,7 @@ pub(super) fn needs<'a>(
         needs.images.extend(images.filter(is_held).map(|image| (image, spec.name.clone())));
     }
     let is_live = |id: ServiceId| state.service(id).is_some_and(|service| !service.pending_delete);
-    // Only a task has the name of a volume with placeholders.
+    // If a volume's name has placeholders, only the task has the expanded name.
     let tasks = state.tasks_by_node(node).filter(|task| task.slot == 0 && is_live(task.service_id));
     of_globals.extend(tasks.flat_map(|task| task.spec.named_volumes()));
     let volumes = state.volumes_by_node(node).filter(|volume| {

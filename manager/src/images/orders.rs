@@ -1,4 +1,4 @@
-//! Which copies of images the cluster can delete, and which it lacks. Pure.
+//! Decides which image copies the cluster can delete, and which are missing. Pure.
 
 use super::catalogue::{Catalogue, architecture, is_manager, task_images};
 use super::downloads::Downloads;
@@ -15,7 +15,7 @@ use shoal_store::State;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-/// Copies that are kept of the image of a service, so that the loss of a node loses no image.
+/// How many copies of a service's image are kept, so that losing a node loses no image.
 const COPIES_MIN: usize = 2;
 
 pub(super) fn orders(
@@ -91,9 +91,10 @@ impl<'a> Releases<'a> {
     }
 }
 
-/// The names without a digest whose image this node is to get, with its tag. They are those of
-/// tasks whose volumes have standby copies: without the image, a failover would lose the last
-/// writes and then serve nobody. A standby gets them too, so that its tag does not become outdated.
+/// Returns the image names without a digest for which this node should get the image and its tag.
+/// They belong to tasks whose volumes have standby copies: without the image, a failover would lose
+/// the last writes and still not restore the service. A standby gets these images too, so that its
+/// tag does not become outdated.
 fn bare_spares(state: &State, catalogue: &Catalogue, node: NodeId) -> BTreeSet<Reference> {
     let volumes = if is_manager(state, node) {
         state.volumes().map(|volume| &**volume).collect()
@@ -114,8 +115,8 @@ fn bare_spares(state: &State, catalogue: &Catalogue, node: NodeId) -> BTreeSet<R
     spares
 }
 
-/// Whether `name` stands for an image that was built on the volume's primary node, and `node` keeps
-/// its spare copy or is a standby, and still lacks it.
+/// Whether `node` should fetch the image `name`: the image was built on the volume's primary node,
+/// `node` keeps its spare copy or is a standby, and `node` doesn't have it yet.
 fn is_to_keep(
     state: &State,
     catalogue: &Catalogue,
@@ -131,7 +132,8 @@ fn is_to_keep(
         })
     };
     let Some((pin, Provenance::Made)) = tagged(holder) else { return false };
-    // Only an outdated copy loses its tag. What a user has made or pulled on the node keeps it.
+    // Only an outdated copy loses its tag. An image that a user has built or pulled on the node
+    // keeps the tag.
     let lacks_it =
         tagged(node).is_none_or(|(own, how)| how == Provenance::Copied && own.digest != pin.digest);
     lacks_it
@@ -141,7 +143,8 @@ fn is_to_keep(
             .is_some_and(|found| matches!(&*found.claims, [(_, only)] if only == pin))
 }
 
-/// The state of the first image of the service that only one node and no registry has.
+/// Returns the replication state of the service's first image that exists on only one node and in
+/// no registry.
 pub(super) fn second_copy(
     state: &State,
     catalogue: &Catalogue,
@@ -157,8 +160,9 @@ pub(super) fn second_copy(
     missing.unwrap_or(SecondCopy::Done)
 }
 
-/// The only node with a platform of the image, and how far its copy is. A platform that can't get
-/// one does not count if the tasks can move to another.
+/// Returns the only node that has one of the image's platforms, and the progress of its second
+/// copy. A platform that can't get a second copy is ignored if the tasks can move to another
+/// platform.
 fn missing_copy(
     state: &State,
     catalogue: &Catalogue,
@@ -214,8 +218,8 @@ fn need_of(state: &State, digest: &Digest) -> Option<(Need, Reference)> {
     state.images_pinned_to(digest).map(|image| (image.need, image.name)).max()
 }
 
-/// The nodes that must not remove their copy. The choice is the same for every asker, so that no
-/// two nodes rely on each other.
+/// Returns the nodes that must not remove their copy. The result is the same whichever node asks,
+/// so that two nodes never each rely on the other's copy.
 fn keepers(
     state: &State,
     catalogue: &Catalogue,
@@ -227,7 +231,8 @@ fn keepers(
         Need::Previous | Need::Present => COPIES_MIN,
     };
     let holders = catalogue.holders(digest).filter(|(_, it)| it.pin.platform == held.pin.platform);
-    // A service does not rely on a worker's word where a manager has a copy.
+    // For an image that a service needs, prefer a manager's copy to one that a worker only claims
+    // to have.
     let doubted = |id| need != Need::Nothing && !is_manager(state, id);
     let mut holders: Vec<_> = holders.map(|(id, it)| (doubted(id), it.borrowed, id)).collect();
     holders.sort_unstable();

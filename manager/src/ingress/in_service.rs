@@ -1,10 +1,10 @@
-//! The leader's loop that keeps the set of ingress nodes in service. `shoal_rules::ingress` has
-//! its decisions.
+//! The leader's loop that maintains the set of ingress nodes that are in service. The decisions are
+//! in `shoal_rules::ingress`.
 //!
-//! While anything follows that set, each ingress node is asked every second whether its proxy
-//! serves. Whether a node is dead is left to its heartbeats, except where they say nothing: after
-//! the leader has changed, and while the node's daemon restarts. The leader then connects to the
-//! proxy's ports. A machine accepts that however busy it is, and also without its daemon.
+//! While anything depends on that set, each ingress node is asked every second whether its proxy is
+//! serving. Heartbeats normally determine whether a node is dead. They give no information after a
+//! leader change, or while the node's daemon restarts, so the leader then connects to the proxy's
+//! ports. A machine accepts such a connection however busy it is, and even without its daemon.
 
 use crate::context::Context;
 use crate::netfeed::NetFeeds;
@@ -29,17 +29,17 @@ use tracing::info;
 
 /// The time between two checks of a node.
 const PERIOD: Duration = Duration::from_secs(1);
-/// An answer is believed for this long.
+/// How long a node's response stays valid.
 const ANSWER_LIFE: Duration = Duration::from_millis(2_500);
 /// How long the leader waits for a connection to a proxy's port. It allows for one lost packet,
 /// which is sent again after a second.
 const CONNECT_WAIT: Duration = Duration::from_millis(1_300);
-/// How many answers in a row must say that a proxy does not serve. One proves nothing, because a
-/// proxy that has crashed is started again at once, and its connections wait.
+/// How many consecutive responses must say that a proxy is not serving. One is not enough, because
+/// a crashed proxy is restarted immediately, and its connections wait meanwhile.
 const REFUSALS_MIN: u32 = 2;
 
-/// Keeps the set whenever this manager leads, until it stops. A manager without `nodes` can ask
-/// nobody, and takes the proxy of every node that is not down for one that serves.
+/// Maintains the set whenever this manager leads, until it stops. A manager without `nodes` can't
+/// query any node, and assumes that the proxy is serving on every node that is not down.
 pub(crate) async fn run(context: Context, nodes: Option<Nodes>) {
     let lead = |term: Context| {
         let checks = Checks {
@@ -71,7 +71,7 @@ enum Probe {
 }
 
 enum Outcome {
-    /// The daemon's answer, if it gave one, and when the question was sent.
+    /// The daemon's response, if any, and when the query was sent.
     Asked(Option<ProxyCheck>, Instant),
     /// Whether a port has accepted a connection.
     Connected(bool),
@@ -83,13 +83,13 @@ struct Known {
     answer: Option<Answer>,
     /// How many answers in a row have said that the proxy does not serve.
     refusals: u32,
-    /// When the last question has ended, with or without an answer.
+    /// When the last query ended, with or without a response.
     asked_at: Option<Instant>,
     /// When the last attempt to connect has ended.
     tried_at: Option<Instant>,
     /// The last attempt to connect has failed, and the node has not answered since.
     is_unreachable: bool,
-    /// Some attempt has succeeded, so no firewall keeps the leader from these ports.
+    /// Some connection attempt has succeeded, so no firewall blocks the leader from these ports.
     has_connected: bool,
 }
 
@@ -131,7 +131,7 @@ impl Reconciler for Checks {
         let mut next = ingress::current(state);
         ingress::settle(state, &mut next, &evidence, now.wall);
         log_changes(state, &next);
-        // Recoveries and departures end by time.
+        // Recovery periods and departures end after a timeout.
         let has_timers = !watched.is_empty() || !next.departures.is_empty();
         let actions = Vec::from_iter(ingress::write(state, next));
         Pass { actions, wake_after: has_timers.then_some(PERIOD) }
@@ -214,8 +214,8 @@ impl Known {
             Outcome::Asked(Some(check), sent_at) => {
                 self.asked_at = Some(now);
                 self.answer = Some(Answer { check, sent_at, received_at: now });
-                // A check that has hung alone counts as enough refusals. Clients have waited just
-                // as long, and a second check would only keep them waiting.
+                // A single check that hung is enough to count the proxy as not serving. Clients
+                // have waited just as long, and a second check would only keep them waiting.
                 let has_hung = now.saturating_duration_since(sent_at) >= PROXY_TIMEOUT;
                 let weight = if has_hung { REFUSALS_MIN } else { 1 };
                 self.refusals =
@@ -246,7 +246,8 @@ impl Known {
             None => (self.is_unreachable && has_no_heartbeats)
                 .then_some(ProxyOutcome::Fails(Fault::Unreachable)),
         };
-        // The age counts from the question, so that a slow answer never passes for a restart.
+        // Count the age from when the query was sent, so that a slow response is never mistaken for
+        // a restart.
         let started_at = |answer: Answer| {
             let age = now.saturating_duration_since(answer.sent_at);
             let age = age.saturating_add(answer.check.daemon_uptime);

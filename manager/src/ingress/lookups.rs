@@ -1,4 +1,4 @@
-//! Looks up the names of the routes, and tries the addresses at which no node seems to serve.
+//! Resolves the routes' host names, and probes the addresses at which no node seems to be serving.
 //!
 //! The results are in [`Context::lookups`], and `shoal_rules::ingress::dns_lookups` evaluates them.
 //! No record is ever changed because of them.
@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 const PERIOD: Duration = Duration::from_secs(5);
-/// How often the names are looked up while none is new, and none leads to a suspect.
+/// How often the names are looked up while no name is new, and none resolves to a suspect address.
 const QUIET_PERIOD: Duration = Duration::from_secs(30);
 /// How long a user's request waits for the resolver.
 const REQUEST_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -48,8 +48,8 @@ pub(crate) async fn run(context: Context, nodes: Nodes) {
     runner::while_leading(&context, lead).await;
 }
 
-/// The answers for a user who may just have changed a record. If the resolver is slow, they are
-/// those of the last round.
+/// Returns fresh lookup results for a user who may just have changed a record. If the resolver is
+/// slow, returns those of the last round.
 pub(crate) async fn fresh(context: &Context) -> Arc<Lookups> {
     let is_slow = context.lookups.borrow().is_slow;
     if context.nodes.is_some() && !is_slow {

@@ -1,17 +1,17 @@
 //! The leader's loops that direct clients to the ingress nodes.
 //!
-//! * `in_service` keeps the set of ingress nodes that are in service, by the rules in
-//!   `shoal_rules::ingress`. It asks nothing and writes nothing until a user has set up something
-//!   that follows this set, or a load balancer shows up.
+//! * `in_service` maintains the set of ingress nodes that are in service, by the rules in
+//!   `shoal_rules::ingress`. It queries nothing and writes nothing until a user has set up
+//!   something that depends on this set, or a load balancer is detected.
 //! * `reachability` asks ingress nodes whether their ports are open and their tasks answer.
 //!   Conditions follow from that.
-//! * `floating` gives the ingress nodes their orders about floating IPs, and has a provider assign
-//!   those that need it. A new owner is stored before anybody hears of it, and each order follows a
-//!   check that this manager still leads.
-//! * `records` keeps the records of the routes' names in line with the nodes in service. It stores
-//!   its claim on an address before it asks the provider to add it, and touches no record that it
-//!   has not claimed.
-//! * `lookups` finds out where the names lead whose records the user keeps.
+//! * `floating` tells the ingress nodes which floating IPs to hold, and asks a provider to assign
+//!   those that need it. A new owner is stored before any node or provider is told, and the manager
+//!   confirms its leadership before each message.
+//! * `records` keeps the routes' DNS records in sync with the nodes in service. It records its
+//!   ownership of an address record before it asks the provider to add it, and never changes a
+//!   record that it doesn't own.
+//! * `lookups` resolves the names whose DNS records the user manages.
 //! * `certificates` gets the certificates of routes. Each step of an order is stored before the CA
 //!   learns of it. A new leader therefore continues the order, and still knows how long it must
 //!   wait before the next attempt.

@@ -58,7 +58,7 @@ impl Poller for IngressPoller<'_> {
         Box::pin(async move {
             let (state, nodes, began) = (self.context.store.view(), self.nodes, Instant::now());
             let wanted = ingress_nodes(&state);
-            // What is known of a node's ports outlasts its reboot.
+            // Keep the findings about a node's ports across its reboot.
             self.watches.retain(|id, _| wanted.contains(id));
             let mut asked = Vec::new();
             for &id in &wanted {
@@ -109,8 +109,8 @@ async fn ask(nodes: &Nodes, state: &State, id: NodeId) -> Option<Answers> {
     Some((check, reached, try_addresses(nodes, state, id).await))
 }
 
-/// Tries the addresses that DNS records may name. One that the leader does not reach is tried by
-/// its own node too, since a firewall may keep only the leader out.
+/// Probes the addresses that DNS records may point to. If the leader can't reach an address, the
+/// address's own node probes it too, because a firewall may block only the leader.
 async fn try_addresses(nodes: &Nodes, state: &State, id: NodeId) -> BTreeMap<IpAddr, bool> {
     let ingress_nodes = state.ingress_nodes().filter(|_| dns_records::settings(state).is_some());
     let addresses =
@@ -127,8 +127,8 @@ async fn try_addresses(nodes: &Nodes, state: &State, id: NodeId) -> BTreeMap<IpA
     tried
 }
 
-/// The node that tries the ports of node `id`, and the address. That is the leader, or else a
-/// manager, or else a worker.
+/// Returns the node that probes the ports of node `id`, and the address to probe. The leader is
+/// preferred, then a manager, then a worker.
 fn witness(state: &State, leader: Option<NodeId>, id: NodeId) -> Option<(NodeId, IpAddr)> {
     let address = state.ready_node(id)?.description.as_ref()?.control_addr?.ip();
     let other = || {

@@ -2,8 +2,8 @@
 //! mesh addresses. Reclaims unused ones: address blocks, and the attachments and leases of nodes
 //! that have left.
 //!
-//! Addresses of tasks come with their nodes, from the scheduler loop; those of services and
-//! containers when they are asked for.
+//! Task addresses are allocated by the scheduler loop, when it assigns a node. Service and
+//! container addresses are allocated on request.
 
 use crate::runner::Reconciler;
 use ipnet::Ipv4Net;
@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-/// How long a block must be unused before its node loses it.
+/// How long an address block must be unused before it is reclaimed from its node.
 pub const LEASE_REST: Duration = Duration::from_secs(60);
 
 /// Interval for polling the nodes' confirmations while something waits for them.
@@ -107,7 +107,7 @@ impl AllocatorLoop {
             let Some(node) = state.node(id).filter(|node| wants_mesh(node)) else {
                 continue;
             };
-            // With every address in use, the node is looked at again with the next full pass.
+            // If every address is in use, the node is retried in the next full pass.
             if let Ok(mesh) = mesh::next(state, cluster, &resting) {
                 resting.insert(mesh.ipv4);
                 let node_id = node.id;
@@ -201,8 +201,8 @@ fn wants_mesh(node: &Node) -> bool {
     node.mesh.is_none() && described.is_some_and(|description| description.wireguard.is_some())
 }
 
-/// The network of published ports, made once the first node reports which networks its machine has
-/// already.
+/// Creates the network for published ports, once the first node has reported which networks already
+/// exist on its machine.
 fn make_ingress(
     state: &State,
     cluster: &Cluster,

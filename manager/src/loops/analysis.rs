@@ -1,8 +1,8 @@
 //! The loop that polls the proxies during release analysis, or while a route has failures.
 //!
-//! It writes nothing to the store, and keeps nothing beyond its term: a new leader counts from
-//! zero. The decisions are those of [`shoal_rules::release_analysis`]. The orchestrator acts on the
-//! results, and the loop of the conditions on the alarms.
+//! It writes nothing to the store, and keeps no state beyond its term: a new leader counts from
+//! zero. The decisions are in [`shoal_rules::release_analysis`]. The orchestrator acts on the
+//! results, and the conditions loop acts on the alarms.
 
 use crate::analysis_results::AnalysisResults;
 use crate::netfeed::{NetFeeds, is_ingress_node};
@@ -26,9 +26,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 const URGENT_PERIOD: Duration = Duration::from_millis(200);
 /// The time between two polls with probes of a route. A trial has its own pace.
 const PROBE_PERIOD: Duration = Duration::from_secs(2);
-/// The longest time between two looks at paths that fail.
+/// The maximum time between two checks of failing paths.
 const PATHS_PERIOD: Duration = Duration::from_secs(10);
-/// A new leader needs this long to find again all that its predecessor had found.
+/// How long a new leader needs to rediscover everything that the previous leader had found.
 const WARM_UP: Duration = Duration::from_secs(25);
 
 /// The leader's loop for release analysis.
@@ -101,7 +101,8 @@ impl AnalysisLoop {
         }
     }
 
-    /// Begins and ends trials. Returns whether the proxies have other tasks to count.
+    /// Starts and ends trials. Returns whether the set of tasks for which the proxies count
+    /// requests has changed.
     fn follow_releases(&mut self, state: &State, now: Duration, ids: &dyn IdSource) -> bool {
         let mut has_changed = false;
         for id in std::mem::take(&mut self.dirty) {
@@ -124,7 +125,8 @@ impl AnalysisLoop {
         let ingress = state.nodes().filter(|node| is_ingress_node(node) && !node.is_down());
         let nodes = ingress.map(|node| node.id).filter(|id| !self.without_proxy.contains(id));
         let nodes = BTreeSet::from_iter(nodes);
-        // A proxy that has never run may never do so, as when another server has its ports.
+        // A proxy that has never run may never run, for example if another server is using its
+        // ports.
         let expects_proxy = state.nodes().any(|node| {
             is_ingress_node(node) && (self.has_seen_proxy || !self.without_proxy.contains(&node.id))
         });

@@ -33,7 +33,8 @@ pub(super) fn return_to_old_nodes(
     }
 }
 
-/// Gives up a move whose target has filled up since it was chosen. The old task goes on serving.
+/// Abandons a move whose target node has run out of memory since it was chosen. The old task keeps
+/// serving.
 pub(super) fn against_move(
     state: &State,
     cluster: &Cluster,

@@ -20,20 +20,20 @@ use std::time::Duration;
 const SPACING: Duration = Duration::from_millis(250);
 /// How often the leader's memory is read. It is polled, because nothing signals its changes.
 const MEMORY_PERIOD: Duration = Duration::from_secs(1);
-/// How often a subject with a finding is looked at, because time alone may end it. Findings that
-/// begin only because time has passed are found by the full pass.
+/// How often a subject with a finding is rechecked, because the finding may end merely with time.
+/// Findings that begin merely with time are detected by the full pass.
 const FINDING_PERIOD: Duration = Duration::from_secs(5);
 /// The least time between two writes that change only the words of a condition.
 const REWORDING_PERIOD: Duration = Duration::from_secs(10);
-/// A broken path counts as recovered after this long. Nodes must first report to a new leader, or
-/// in a new feed.
+/// A broken path counts as recovered only after this long, because nodes need time to report to a
+/// new leader, or over a new feed.
 const PATH_LINGER: Duration = Duration::from_secs(5);
 /// A problem that the checks of ingress nodes have found counts as resolved once it has been gone
 /// for this long. A new leader must first ask those nodes, a new task must be checked, and a daemon
 /// that has restarted must try its published ports again.
 const CHECK_LINGER: Duration = Duration::from_secs(10);
 
-/// The leader's loop that begins, rewords and ends conditions.
+/// The leader's loop that raises, updates and resolves conditions.
 pub(crate) struct ConditionLoop {
     memory: Box<dyn Fn() -> Memory + Send>,
     dirty: BTreeSet<Subject>,

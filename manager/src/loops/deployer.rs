@@ -1,8 +1,8 @@
 //! Carries out the deployments of stacks, and deletes what stacks no longer need.
 //!
-//! A pass is one Raft entry that holds some steps of one deployment together with the stack's
-//! record of them. So a new leader goes on where the last one stopped, and a newer deployment makes
-//! the steps of the older one stale.
+//! Each pass writes one Raft entry, which contains some steps of one deployment together with the
+//! stack's record of those steps. So a new leader continues where the last one stopped, and a newer
+//! deployment makes the older one's steps stale.
 
 use crate::netfeed::NetFeeds;
 use crate::runner::Reconciler;
@@ -55,14 +55,15 @@ const PORT_PERIOD: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub struct Deployer {
     needs_cleanup: bool,
-    /// A service has rolled itself back, so a deployment that has ended may have to follow it.
+    /// A service has rolled back automatically, so a deployment that has already ended may have to
+    /// be rolled back too.
     has_seen_rollback: bool,
     author: Option<Arc<Author>>,
     netfeeds: NetFeeds,
 }
 
 impl Deployer {
-    /// A service converges only once `netfeeds` have delivered it.
+    /// A service counts as converged only once `netfeeds` have delivered it to the nodes.
     pub(crate) fn new(netfeeds: NetFeeds) -> Self {
         Self { netfeeds, ..Self::default() }
     }
@@ -83,7 +84,7 @@ impl Reconciler for Deployer {
 
     fn note(&mut self, change: &Change, _: &State) {
         self.needs_cleanup |= matches!(change.key, ObjectKey::Stack(_) | ObjectKey::StackPart(..));
-        // A secret becomes a key of backups with a volume's policy, or with the feature level.
+        // A secret can become a backup key when a volume's policy or the feature level changes.
         self.needs_cleanup |= match (&change.before, &change.after) {
             (Some(Entity::Volume(old)), Some(Entity::Volume(new))) => old.policy != new.policy,
             (_, after) => matches!(after, Some(Entity::Cluster(_))),
@@ -143,7 +144,7 @@ impl From<Failure> for NotTaken {
     }
 }
 
-/// Plans the next entry of a deployment, and returns the user in whose name it is written.
+/// Plans the next log entry of a deployment, and returns the user on whose behalf it is written.
 fn advance(
     state: &State,
     stack: &Stack,
@@ -267,8 +268,8 @@ impl Entry {
         if deployment.canary_stage == CanaryStage::Promoting && deployment.reversal.is_none() {
             return self.promote(state);
         }
-        // Rights are checked against `state`, from before this entry. There, a route that the entry
-        // moves between two services still belongs to the stack.
+        // Permissions are checked against `state`, from before this entry. In that state, a route
+        // that the entry moves between two services still belongs to the stack.
         let later = Later::new(state);
         if let Err(refusal) = later.deployment(&self.stack) {
             reversal::stop(&mut self.stack, &refusal.error.message, self.now);
@@ -299,8 +300,8 @@ impl Entry {
         Ok(())
     }
 
-    /// Takes the members back in the opposite order of their release, and ends the deployment once
-    /// none is on its way.
+    /// Rolls the members back in the reverse order of their release, and ends the deployment once
+    /// none is still in progress.
     fn go_back(
         &mut self,
         state: &State,
@@ -326,7 +327,7 @@ impl Entry {
             }
             if let Some(member) = self.stack.deployment.members.get_mut(index) {
                 if fate == Fate::Returns {
-                    // The way back is watched like any other release.
+                    // A rollback is monitored like any other release.
                     member.stage = Stage::Released;
                 }
                 member.fate = Some(fate);
@@ -338,8 +339,8 @@ impl Entry {
         Ok(())
     }
 
-    /// Moves the members on that have converged, failed, run out of time, or were changed by
-    /// somebody else.
+    /// Advances the stage of the members that have converged, failed, timed out, or were changed
+    /// outside this deployment.
     fn observe(&mut self, order: &Order<'_>, moment: Moment, pass: &mut Pass) {
         let state = &self.state;
         let deployment = &self.stack.deployment;
@@ -432,7 +433,8 @@ impl Entry {
         Ok(())
     }
 
-    /// Releases one member. If that is refused, the obsolete services that were in its way stay.
+    /// Releases one member. If that is rejected, the obsolete services that conflicted with it are
+    /// kept.
     fn release(
         &mut self,
         steps: &Steps<'_>,
@@ -454,7 +456,7 @@ impl Entry {
         outcome
     }
 
-    /// Prunes what is in the way of a member, and gives the member its new spec.
+    /// Prunes the obsolete services that conflict with a member, and gives the member its new spec.
     fn replace(
         &mut self,
         steps: &Steps<'_>,
@@ -477,7 +479,7 @@ impl Entry {
         Ok(())
     }
 
-    /// Removes the obsolete services that are in the way of `before`, or all.
+    /// Removes the obsolete services that conflict with `before`, or all of them if it is `None`.
     fn prune_services(&mut self, before: Option<&ServiceSpec>) -> Result<(), NotTaken> {
         for id in self.stack.deployment.obsolete.clone() {
             let old = live(&self.state, id);
@@ -504,8 +506,8 @@ impl Entry {
         Ok(())
     }
 
-    /// Prunes once every member has its new spec and none may take the deployment back, and ends
-    /// the deployment once none is on its way.
+    /// Prunes once every member has its new spec and none can still cause a rollback. Ends the
+    /// deployment once no member is still in progress.
     fn finish(&mut self, state: &State) -> Result<(), NotTaken> {
         let members = &self.stack.deployment.members;
         let any = |is: fn(&Stage) -> bool| members.iter().any(|member| is(&member.stage));
@@ -569,16 +571,17 @@ impl Entry {
     }
 }
 
-/// Why a waiting member is left alone: somebody has written it since the commit, and the later
-/// write wins. Scaling and the automatic rollback of an earlier update don't count.
+/// Returns why a waiting member is skipped: it was changed outside this deployment since the
+/// commit, and the later write wins. Scaling and the automatic rollback of an earlier update don't
+/// count.
 fn interference(state: &State, member: &Member) -> Option<String> {
     let service = state.service_by_name(&member.name)?;
     (member.earlier_specs != Some(service.history.replaced) && !has_rolled_itself_back(service))
         .then(|| "not deployed: it was changed by another command meanwhile".to_owned())
 }
 
-/// The rest of the deployment's timeout. It counts anew for a promotion and for the way back, and
-/// not while a canary waits for a decision.
+/// Returns how much of the deployment's timeout remains. The timeout restarts for a promotion and
+/// for a rollback, and doesn't run while a canary waits for a decision.
 fn time_left(deployment: &Deployment, now: Moment) -> Option<Duration> {
     let began = match (&deployment.reversal, deployment.canary_stage) {
         (Some(reversal), _) => reversal.started_at,
@@ -598,7 +601,7 @@ fn cleanup(state: &State, now: Moment) -> Vec<StoreAction> {
     let in_use = stacks_in_use(state);
     let stacks = state.stacks().filter(|stack| {
         let is_empty = !in_use.contains(&stack.name);
-        // A preview may still have volumes, and goes when it expires.
+        // A preview may still have volumes, so it is removed only when it expires.
         let is_idle = !stack.current.state.is_running() && stack.expiry.is_none();
         is_idle && has_expired(&stack.meta) && is_empty
     });

@@ -19,7 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Each round has a time of its own, because the loops order tasks by their times.
+/// How far the clock advances per round. Each round needs a distinct time, because the loops order
+/// tasks by their timestamps.
 const ROUND: Duration = Duration::from_micros(1);
 
 pub(crate) struct Forecast {
@@ -33,7 +34,7 @@ pub(crate) struct Forecast {
     reaper: Reaper,
     /// Without a leader no loop runs.
     pub(crate) has_leader: bool,
-    /// Tasks that their nodes have not looked at since they changed.
+    /// Tasks whose changes their simulated nodes have not processed yet.
     unseen: BTreeSet<TaskId>,
     /// Tasks that may have a proof to report later.
     unproven: BTreeSet<TaskId>,
@@ -89,7 +90,7 @@ impl Forecast {
         Ok(())
     }
 
-    /// Has the plan report on the service, even if nothing writes it.
+    /// Includes the service in the plan, even if no action changes it.
     pub(crate) fn watch(&mut self, id: ServiceId) {
         self.serving_min.entry(id).or_insert(u64::MAX);
     }

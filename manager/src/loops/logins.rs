@@ -1,12 +1,12 @@
-//! The loop that forgets identities and credentials that have expired. The decision is
-//! [`clean_up`].
+//! The loop that deletes expired identities and credentials. The decision is [`clean_up`].
 
 use crate::runner::Reconciler;
 use shoal_rules::access::identities::lifecycle::clean_up;
 use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, State};
 
-/// What has expired is of no use to anybody, so the periodic full pass is soon enough.
+/// Expired identities and credentials can't be used, so deleting them in the periodic full pass is
+/// soon enough.
 #[derive(Debug)]
 pub(super) struct LoginLoop;
 

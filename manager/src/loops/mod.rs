@@ -1,10 +1,9 @@
 //! Control loops: each reads a view of the store, computes a change with a pure function, and
 //! proposes it.
 //!
-//! Loops run on the leader only and talk to each other only through the store. Each starts with a
-//! full pass, then follows the watch queue, and starts over when it falls behind. A plan is never
-//! acted on blindly: `apply` refuses what no longer fits, and the loop plans again from a newer
-//! view.
+//! Loops run only on the leader, and communicate only through the store. Each starts with a full
+//! pass, then follows the watch queue, and starts over when it falls behind. If a plan is stale,
+//! `apply` rejects it, and the loop plans again from a newer view.
 //!
 //! * [`orchestrator`] starts, stops and replaces the tasks of services, whatever the reason.
 //! * `stragglers`, a part of the orchestrator, finds the tasks that must follow their group.
@@ -12,16 +11,15 @@
 //! * `rebalancer`, a part of the scheduler's loop, asks to move running tasks to better nodes.
 //! * [`allocator`] assigns mesh addresses and reclaims unused addresses.
 //! * [`deployer`] gives the objects of a stack their new specs, in the order of `depends_on`.
-//! * `volumes` takes the steps of operations on volumes, and sees to their copies, backups and
-//!   failover.
+//! * `volumes` advances operations on volumes, and manages their copies, backups and failover.
 //! * `analysis` polls the proxies for release analysis. It alone writes no entry: two
 //!   other loops read its results from memory.
-//! * `conditions` stores what is wrong.
+//! * `conditions` stores the cluster's conditions.
 //! * `slowdown` slows the heartbeats of a large cluster down.
 //! * `one_offs` clears away the tasks of `svc run` that have ended or were never started.
-//! * `logins` forgets identities and credentials that have expired.
+//! * `logins` deletes expired identities and credentials.
 //! * [`reaper`] deletes objects that are no longer needed.
-//! * `volume_stream` sends nodes their orders about volumes when those change.
+//! * `volume_stream` sends nodes their volume instructions when those change.
 //!
 //! The loops for certificates, DNS records and alerts have modules of their own, and are started
 //! here too. `forecast` runs loops on a copy of the store, to show a user what a change would do.

@@ -19,8 +19,8 @@ impl Reconciler for OneOffLoop {
         match change.newest() {
             Some(Entity::Task(task)) => task.one_off.is_none(),
             Some(Entity::Service(service)) => state.one_offs_of(service.id).next().is_none(),
-            // Every change of a node matters, because the loop must notice the end of a node's
-            // silence even while that node has no one-off task.
+            // Every node change matters, because the loop must notice when a down node returns,
+            // even while that node has no one-off task.
             Some(Entity::Node(_)) => false,
             Some(Entity::Volume(volume)) => !volume.is_closed(),
             _ => true,

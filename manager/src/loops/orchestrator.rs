@@ -1,8 +1,8 @@
 //! The loop that makes and replaces the tasks of services.
 //!
-//! It remembers which services need a decision, and for how long nodes have been down. The decision
-//! itself is `plan_service`. One loop decides everything about the tasks of a service, because two
-//! loops that both see an empty place would fill it twice.
+//! The loop tracks which services need a decision, and how long nodes have been down. The decision
+//! itself is `plan_service`. A single loop decides everything about a service's tasks, because two
+//! loops that both see an empty slot would fill it twice.
 
 use super::silence::Silence;
 use super::stragglers::Stragglers;
@@ -16,7 +16,7 @@ use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A longer time between two passes means that the leader's process stood still.
+/// A longer gap between two passes means that the leader's process was stalled.
 const PASS_GAP_MAX: Duration = FULL_PASS_PERIOD.saturating_add(Duration::from_secs(5));
 
 /// The leader's loop that creates and replaces the tasks of services.
@@ -41,8 +41,8 @@ impl Orchestrator {
         Self { outcomes: Subscription::to(&analysis_results.outcomes), ..Self::default() }
     }
 
-    /// For a forecast, which is to show where an update gets stuck, and not what its deadline does
-    /// afterwards.
+    /// Returns an orchestrator that ignores update deadlines. A forecast should show where an
+    /// update gets stuck, not what its deadline does afterwards.
     pub(crate) fn without_deadlines() -> Self {
         Self { ignores_deadlines: true, ..Self::default() }
     }
@@ -116,7 +116,7 @@ impl Reconciler for Orchestrator {
             }
             (_, Some(Entity::Task(task))) | (Some(Entity::Task(task)), None) => {
                 self.dirty.insert(task.service_id);
-                // The global tasks of a drained node wait for the end of the others.
+                // The global tasks on a drained node wait for the node's other tasks to end.
                 let node = task.node_id.and_then(|id| state.node(id));
                 if node.is_some_and(|node| node.drain().is_some()) {
                     self.dirty.extend(state.services_global().map(|service| service.id));

@@ -1,5 +1,5 @@
-//! The loop that removes previews when they expire, and takes apart the stacks that are being
-//! removed. The decisions are in [`shoal_rules::deployment::removal`].
+//! The loop that removes expired previews, and tears down the stacks that are being removed. The
+//! decisions are in [`shoal_rules::deployment::removal`].
 
 use crate::runner::Reconciler;
 use shoal_model::Timestamp;
@@ -10,8 +10,8 @@ use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, Entity, State};
 use std::time::Duration;
 
-/// A new leader that finds a preview overdue by more than this has either a wrong clock or a long
-/// outage behind it.
+/// If a new leader finds a preview overdue by more than this, either its clock is wrong or there
+/// was a long outage.
 const OVERDUE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// The longest extra time for a preview that a new leader finds long overdue. The leader can't tell
@@ -29,8 +29,8 @@ pub(super) struct PreviewLoop {
 }
 
 impl PreviewLoop {
-    /// The time, without the jumps forward that the clock has made under this leader. A wrong clock
-    /// must delete no data.
+    /// Returns the current time, minus any forward jumps of the clock under this leader. A wrong
+    /// clock must never delete data.
     fn steady_time(&mut self, now: Moment) -> Timestamp {
         let last = self.last.unwrap_or(now);
         let wall = now.wall.min(last.wall.plus(now.elapsed.saturating_sub(last.elapsed)));
@@ -38,7 +38,7 @@ impl PreviewLoop {
         wall
     }
 
-    /// How much longer a preview stays that had expired long before this loop began.
+    /// Returns how much longer to keep a preview that had expired long before this loop started.
     fn reprieve_left(expiry: Expiry, first: Moment, now: Moment) -> Duration {
         if first.wall.since(expiry.at) <= OVERDUE_MAX {
             return Duration::ZERO;

@@ -15,7 +15,8 @@ use std::time::Duration;
 /// A node is marked after this time, which is less than the default monitor window of an update.
 const MARK_AFTER: Duration = Duration::from_secs(2);
 
-/// A mark is cleared after this time. Nodes must first report to a new leader, or in a new feed.
+/// A mark is cleared only after this time, because nodes need time to report to a new leader, or
+/// over a new feed.
 const CLEAR_AFTER: Duration = Duration::from_secs(5);
 
 /// How often the reports are read while any node is suspected or marked.

@@ -21,19 +21,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Silence of a node after which the fate of its unwanted tasks is given up.
+/// How long a node must be unreachable before its unwanted tasks are orphaned.
 pub const ORPHAN_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// Maximum number of ended tasks per slot that are kept for counting restarts, whatever
 /// `max_attempts` says.
 const ATTEMPTS_KEPT_MAX: u64 = 100;
 
-/// Ended tasks of a place that a running update needs, however short the history is: the old task,
-/// the successor from an interrupted update, and the first failures.
+/// How many ended tasks per slot are kept during an update, however short the task history is: the
+/// old task, the successor from an interrupted update, and the first failures.
 const UPDATE_EVIDENCE_MAX: usize = 2 + ATTEMPTS_PER_SLOT;
 
-/// The newest ended tasks of a place among which the failed ones stay until a task runs there,
-/// however short the history is. The back-off is computed from their number.
+/// Failed tasks among this many newest ended tasks of a slot are kept until a task runs there,
+/// however short the task history is. The back-off is computed from their number.
 const FAILURES_KEPT: usize = 5;
 
 /// The leader's loop that deletes old tasks and removed services.
@@ -70,7 +70,7 @@ pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
         if unwanted && task.desired < TaskState::Remove {
             actions.extend(ask_to_remove(task));
         } else if task.is_spent(service.spec_version) {
-            // Without its record, the job would run again.
+            // Keep the task's record, or the job would run again.
         } else if ended {
             history.entry(place).or_default().push(task);
         } else if task.desired == TaskState::Running
@@ -107,7 +107,7 @@ pub fn plan_service(state: &State, service: &Service) -> Vec<StoreAction> {
     actions
 }
 
-/// Gives up on the tasks of a node that is gone for good, and forgets them once they are unwanted.
+/// Orphans the tasks of a node that is permanently gone, and deletes them once they are unwanted.
 pub fn plan_node(state: &State, node_id: NodeId, now: Moment) -> Pass {
     let mut pass = Pass::default();
     let lost = match state.node(node_id) {
@@ -140,8 +140,8 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Moment) -> Pass {
         })
         .collect();
     if state.node(node_id).is_none() {
-        // The data of a slot stays on record, so that its task waits for the user instead of
-        // starting without it.
+        // Keep the record of a volume with a slot's data, so that the slot's task waits for the
+        // user instead of starting without the data.
         let is_blank = |volume: &&Arc<Volume>| {
             (volume.bound_slots.is_empty()
                 && volume.used_by.is_empty()
@@ -157,9 +157,9 @@ pub fn plan_node(state: &State, node_id: NodeId, now: Moment) -> Pass {
     pass
 }
 
-/// Whether the mere silence of its node lets the managers forget the task. One that is still wanted
-/// has no replacement, and would be stopped on its node's return. An unfenced one may still be
-/// writing to its volumes.
+/// Whether the task may be orphaned merely because its node is unreachable. A task that is still
+/// wanted may not: it has no replacement, and would be stopped when its node returns. Nor may an
+/// unfenced task that could still be writing to its volumes.
 fn may_be_given_up(task: &Task) -> bool {
     task.desired > TaskState::Running
         && (task.volumes.is_empty() || task.on_partition == OnPartition::Stop)

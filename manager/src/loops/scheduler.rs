@@ -40,7 +40,7 @@ pub struct SchedulerLoop {
     silence: Silence,
     /// When the fence of a removed service's task runs out, by the loop's own clock.
     recheck_at: Option<Duration>,
-    /// No node would answer, so no volume is prepared before its first task.
+    /// In a forecast no node would respond, so no volume is prepared before its first task.
     is_forecast: bool,
     /// The rebalancer is a part of this loop, because it needs the same view of the cluster.
     rebalancer: Rebalancer,
@@ -85,11 +85,12 @@ fn untied_request(state: &State, task: &Task) -> TaskRequest {
 struct Placed {
     /// The actions to propose.
     pass: Pass,
-    /// Tasks wait for addresses that change their nodes with this pass: plan again once it is made.
+    /// Some tasks are waiting for addresses that this pass moves between nodes, so plan again once
+    /// the pass is committed.
     again: bool,
 }
 
-/// Places the waiting tasks. The loop's cluster is the view of `state`, and holds the placements
+/// Places the pending tasks. The loop's `cluster` must reflect `state`, and contains the placements
 /// afterwards.
 fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSource) -> Placed {
     let mut placed = Placed::default();
@@ -127,8 +128,9 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
             continue;
         }
         if relies_on_this_pass(state, task, node_id) {
-            // The task must be near one that this same pass places, and that placement may still be
-            // taken back. So it waits for the next pass, which the other task's assignment causes.
+            // The task has an affinity to a task that this same pass places, and that placement may
+            // still be undone. So it waits for the next pass, which the other task's assignment
+            // triggers.
             cluster.upsert_task(task);
             continue;
         }
@@ -138,7 +140,7 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
                 assigned.push(assign(state, task, node_id, endpoints, ids));
             }
             Err(err) => {
-                // The placement is taken back: the view shows the task as the store has it.
+                // Undo the placement: reset the task in the scheduler's view to its stored state.
                 cluster.upsert_task(task);
                 if matches!(err, AllocationError::Moving { .. }) {
                     placed.again = true;
@@ -151,7 +153,8 @@ fn plan(own: &mut SchedulerLoop, state: &State, moment: Moment, ids: &dyn IdSour
     let refused = unplaced
         .into_iter()
         .filter_map(|(task_id, refusals)| refuse(state, task_id, refusals, now));
-    // Leases come first: an entry that holds an assignment, or one before it, holds its lease.
+    // Write the leases first, so that an assignment's lease is in the same log entry or an earlier
+    // one.
     pass.actions = addresses.into_actions();
     pass.actions.extend(notes(state, cluster, &assigned, now));
     pass.actions.extend(assigned);
@@ -169,7 +172,7 @@ fn relies_on_this_pass(state: &State, task: &Task, node_id: NodeId) -> bool {
     })
 }
 
-/// The refusals of tasks that no node can get now.
+/// The refusals of the tasks that can't be placed on any node now.
 type HeldBack = Vec<(TaskId, Vec<Refusal>)>;
 
 /// The tasks to place now, and those that their volumes hold back.
@@ -197,8 +200,8 @@ fn due_tasks<'a>(
     (waiting, held_back)
 }
 
-/// The task has waited to replace one whose node is back now, so the orchestrator is about to end
-/// it.
+/// Whether the task was waiting to replace a task whose node is back now, so that the orchestrator
+/// is about to end it.
 fn is_needless_standby(state: &State, task: &Task) -> bool {
     let is_admitted = |other: &Task| {
         let node = other.node_id.and_then(|id| state.node(id));
@@ -287,7 +290,7 @@ fn decide(state: &State, cluster: &mut Cluster, waiting: Vec<&Task>, now: Timest
 }
 
 fn place(state: &State, cluster: &mut Cluster, requests: &[TaskRequest], now: Timestamp) -> Plan {
-    // A task that its home refuses is placed like any other.
+    // A task that its home node can't accept is placed like any other.
     let at_home = at_home(state, cluster, requests);
     let mut placements = schedule(cluster, &at_home, now).placements;
     let mut plan = schedule(cluster, requests, now);
@@ -308,8 +311,8 @@ fn is_replaced_by(state: &State, old: &Task, new: &Task) -> bool {
         && !is_on_down_node(state, old)
 }
 
-/// The nodes that the `successors` would get if the tasks that are being replaced had stopped
-/// already, because those don't count for spreading. Leaves `cluster` as it was.
+/// Returns the nodes that the `successors` would get if the tasks being replaced had already
+/// stopped, because those tasks shouldn't count for spreading. Leaves `cluster` unchanged.
 fn best_nodes(
     state: &State,
     cluster: &mut Cluster,
@@ -332,8 +335,8 @@ fn best_nodes(
     successors.iter().map(|(request, _)| best.get(&request.task_id).copied()).collect()
 }
 
-/// The requests of the tasks that have a [`home`], each for that node alone. Only data holds a task
-/// to a home that lacks memory or is unreachable.
+/// Returns the requests of the tasks that have a preferred node, each restricted to that node. If
+/// the home node lacks memory or is unreachable, a task is kept there only if it has data there.
 fn at_home(state: &State, cluster: &Cluster, requests: &[TaskRequest]) -> Vec<TaskRequest> {
     let free = requests.iter().filter(|request| request.node_id.is_none());
     let pinned = free.filter_map(|request| {
@@ -444,7 +447,7 @@ fn refuse(
     Some(StoreAction::SetTaskStatus { task_id, status: Box::new(status) })
 }
 
-/// Whether the change of a task may give another one, or itself, a node.
+/// Whether a task's change may make it possible to place this task or another one.
 fn task_matters(before: Option<&Task>, after: Option<&Task>) -> bool {
     let waits =
         |task: &Task| task.status.state < TaskState::Assigned && task.desired <= TaskState::Running;
@@ -458,7 +461,8 @@ fn task_matters(before: Option<&Task>, after: Option<&Task>) -> bool {
     freed || new || (is_fenced(before) && !is_fenced(after))
 }
 
-/// Whether the change lifts a rule from a waiting task, or gives it a task to be near.
+/// Whether the change removes an affinity rule from a pending task, or adds a task that its
+/// affinity refers to.
 fn affinity_matters(change: &Change, state: &State) -> bool {
     match (&change.before, &change.after) {
         (Some(Entity::Service(old)), Some(Entity::Service(new))) => {

@@ -1,4 +1,4 @@
-//! For how long nodes have been down, by a clock that never jumps.
+//! Tracks how long nodes have been down, by a monotonic clock.
 
 use shoal_model::NodeId;
 use shoal_store::State;
@@ -20,7 +20,7 @@ impl Silence {
         self.0.iter().map(|(id, since)| (*id, now.saturating_sub(*since))).collect()
     }
 
-    /// Like [`Self::watch`] for one node, whose silence also goes on after its removal.
+    /// Like [`Self::watch`] for a single node. The count continues after the node is removed.
     pub(super) fn of(&mut self, node_id: NodeId, now: Duration) -> Duration {
         now.saturating_sub(*self.0.entry(node_id).or_insert(now))
     }

@@ -1,8 +1,8 @@
 //! Slows heartbeats down as the cluster grows, so that the leader gets about a thousand a second at
 //! most.
 //!
-//! The factor is stored, because a new leader must apply the timeouts that the old leader has sent
-//! them.
+//! The slowdown factor is stored, because a new leader must apply the timeouts that the old leader
+//! has sent to the nodes.
 
 use crate::runner::Reconciler;
 use shoal_model::Cluster;
@@ -12,8 +12,8 @@ use shoal_rules::{IdSource, Moment, Pass};
 use shoal_store::{Change, State};
 use std::time::Duration;
 
-/// A cluster of up to this many nodes goes by its settings. The times double whenever the number of
-/// nodes has.
+/// A cluster with up to this many nodes uses its configured times. Beyond that, the times double
+/// whenever the node count doubles.
 const NODES_AT_FULL_RATE: usize = 500;
 
 /// The leader's loop that sets [`Cluster::slowdown`].

@@ -1,5 +1,5 @@
-//! The tasks that have to follow their group to another node, or a replica that has written to
-//! their uploaded bind mounts. The orchestrator replaces them.
+//! Finds the tasks that must move to another node, to join either their group or a replica that has
+//! written to their uploaded bind mounts. The orchestrator replaces them.
 
 use shoal_model::spec::placement::Together;
 use shoal_model::{Service, ServiceId, Task, TaskId, TaskState};
@@ -40,7 +40,8 @@ impl Stragglers {
             let members = state.services_of_stack(&stack).into_iter();
             let replicas = members.flat_map(|service| placement::stragglers(state, service));
             let found = shared.flat_map(|group| group.stragglers(state)).chain(replicas);
-            // A successor may have taken the capacity that the search asks for.
+            // Keep known stragglers that are being replaced. The search may no longer find them,
+            // because a successor may have taken the capacity that it requires.
             let is_wanted = |task: &Task| task.desired <= TaskState::Running;
             let leaving = known.iter().filter_map(|id| state.task(*id)).map(|task| &**task);
             let leaving =
@@ -62,7 +63,8 @@ fn linked_stack(service: &Service) -> Option<String> {
     service.stack().filter(|_| service.spec.together != Together::Off).map(str::to_owned)
 }
 
-/// The stacks in which the change may leave tasks behind, or let them follow.
+/// Returns the stacks in which the change may separate tasks from their group, or allow them to
+/// rejoin it.
 fn regrouped_stacks(change: &Change, state: &State) -> Vec<String> {
     let stack_of = |id| linked_stack(state.service(id)?);
     match (&change.before, &change.after) {

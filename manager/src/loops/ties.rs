@@ -1,9 +1,10 @@
 //! The part of the scheduler's pass that keeps each [group](shoal_rules::data::colocation) on one
 //! node.
 //!
-//! A *placeholder* is a request that reserves what several members need. The scheduler places it
-//! like a task, which chooses a group's node, or keeps capacity there for members that `depends_on`
-//! releases later. It is only in the scheduler's view, and only during one pass.
+//! A *placeholder* is a request that reserves the resources of several members. The scheduler
+//! places it like a task. That either chooses a group's node, or reserves capacity there for
+//! members that `depends_on` releases later. A placeholder exists only in the scheduler's view, and
+//! only during one pass.
 
 use shoal_model::{NodeId, ServiceId, Task, TaskId, TaskSpec, Timestamp};
 use shoal_rules::data::colocation::{Group, Groups, Needs};
@@ -28,7 +29,7 @@ pub(super) struct Ties<'a> {
 }
 
 impl<'a> Ties<'a> {
-    /// Begins with the groups that have a node, and wait for further members.
+    /// Starts with the groups that already have a node and are waiting for more members.
     pub(super) fn new(state: &'a State, now: Timestamp) -> Self {
         let mut groups = Groups::new(state);
         let mut known = BTreeMap::new();
@@ -42,7 +43,8 @@ impl<'a> Ties<'a> {
         Self { state, now, groups, known, placeholders: Vec::new() }
     }
 
-    /// The tie of a task. The first task of a group that has no node chooses one for all.
+    /// Returns a task's co-location constraint. If its group has no node yet, the first task
+    /// chooses one for all members.
     pub(super) fn of(
         &mut self,
         cluster: &mut Cluster,
@@ -61,7 +63,8 @@ impl<'a> Ties<'a> {
             whole.networked = request.networked;
             whole.relations.extend(request.relations.iter().filter(|it| !it.is_rule()).cloned());
             whole.last_node = request.last_node;
-            // With only one node there is nothing to choose, and its own refusals say more.
+            // With only one candidate node there is nothing to choose, and that node's own refusals
+            // are more informative.
             let only = tie.nodes.first().copied().filter(|_| tie.nodes.len() == 1);
             let mut members = state.tasks_unassigned().filter(|it| group.has(it.service_id));
             let node_id =

@@ -1,5 +1,5 @@
-//! Serves [`shoal_model::rpc::Method::VolumeFeed`]. The leader sends a node all its orders whenever
-//! one changes, and the node sends all its reports likewise.
+//! Serves [`shoal_model::rpc::Method::VolumeFeed`]. The leader sends a node all its volume
+//! instructions whenever one changes, and the node likewise sends all its reports.
 
 use crate::context::Context;
 use crate::runner::{self, Reconciler};
@@ -19,7 +19,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Shortest time between two lists of orders. The first change after a pause is sent at once.
+/// The minimum time between two lists of instructions. The first change after a pause is sent
+/// immediately.
 const ORDERS_PERIOD: Duration = Duration::from_millis(20);
 
 /// How often reports that exceed their node's write budget are tried again.
@@ -36,7 +37,8 @@ pub(crate) async fn run(context: Context) {
     feeds.set_term(None);
 }
 
-/// The loop that wakes the feeds of the nodes whose orders may have changed. It writes nothing.
+/// The loop that wakes the feeds of the nodes whose instructions may have changed. It writes
+/// nothing.
 struct FeedWaker {
     feeds: VolumeFeeds,
     /// The nodes to wake in the next pass.
@@ -98,8 +100,8 @@ pub(crate) async fn serve(
     let Some(feed) = context.volume_feeds.open(node_id) else {
         return stream.reply::<()>(&refusal).await;
     };
-    // After a reboot, the first orders let a primary node write again. They must not come from a
-    // leader that is deposed.
+    // After a reboot, the first instructions let a primary node write again. They must not come
+    // from a deposed leader.
     let result = if context.consensus.read_barrier().await.is_ok() {
         let (sender, receiver) = stream.split();
         tokio::select! {
@@ -157,8 +159,8 @@ async fn receive(
     }
 }
 
-/// Charges the node for the volumes about which it says something new, as each may be written
-/// whole.
+/// Charges the node's write budget for each volume with a changed report, because each may be
+/// written in full.
 fn is_paid(context: &Context, node_id: NodeId, before: &NodeReports, after: &NodeReports) -> bool {
     let state = context.store.view();
     let news = after.iter().filter(|(id, report)| before.get(*id) != Some(*report));
@@ -167,7 +169,8 @@ fn is_paid(context: &Context, node_id: NodeId, before: &NodeReports, after: &Nod
     context.budgets.admit(node_id, Lane::Volumes, &volumes).is_ok()
 }
 
-/// Charges the node for its whole record, if what it has found changes that.
+/// Charges the node's write budget for its whole record, if the data that it has found changes that
+/// record.
 fn is_found_paid(context: &Context, node_id: NodeId, found: &[FoundData]) -> bool {
     let state = context.store.view();
     let Some(node) = state.node(node_id) else { return true };

@@ -1,5 +1,5 @@
-//! Why the scheduler keeps a task from its volumes although a node may fit. The texts are stored
-//! with the task, so they hold nothing that changes with time.
+//! Why a task has to wait for its volumes although a node may be eligible. The texts are stored
+//! with the task, so they contain nothing that changes with time.
 
 use shoal_model::primitives::fencing;
 use shoal_model::spec::OnPartition;
@@ -100,7 +100,7 @@ impl<'a> RemovedWriters<'a> {
     }
 }
 
-/// Why the task must wait on whatever node.
+/// Returns why the task must wait, regardless of the node.
 pub(super) fn before_placement(
     state: &State,
     removed: &RemovedWriters<'_>,
@@ -124,8 +124,8 @@ pub(super) fn before_placement(
     closed.or_else(|| second_writer(state, task)).or_else(|| removed.refusal(state, task))
 }
 
-/// Why the task must wait on the node that it has got. `prepared` are the volumes that this pass
-/// creates.
+/// Returns why the task must wait on the node that was chosen for it. `prepared` are the volumes
+/// that this pass creates.
 pub(super) fn on_node(
     state: &State,
     prepared: &[Volume],
@@ -147,7 +147,7 @@ let holder = state.node_name(volume.node_id);
     })
 }
 
-/// Refuses a second writer of a volume that has one. `placed` are the earlier assignments of this
+/// Rejects a second writer for a single-writer volume. `placed` are the earlier assignments of this
 /// pass.
 pub(super) fn beside_one_writer(
     state: &State,
@@ -242,9 +242,10 @@ fn kept_closed(state: &State, volume: &Volume) -> Refusal {
     )
 }
 
-/// Refuses a task that could start with other data, or with the same shared data, while its slot
-/// may still be writing on an unreachable node. With local data that happens when an update changes
-/// the mounts. Otherwise the volume itself keeps the task waiting.
+/// Rejects a task while an earlier task of its slot may still be writing on an unreachable node, if
+/// the new task could start with different data, or with the same shared data. With local data that
+/// happens only when an update changes the mounts; otherwise the volume itself keeps the task
+/// waiting.
 fn second_writer(state: &State, task: &Task) -> Option<Refusal> {
     let service = state.service(task.service_id).filter(|_| task.slot != 0)?;
     let may_write =
@@ -275,8 +276,9 @@ fn second_writer(state: &State, task: &Task) -> Option<Refusal> {
     ))
 }
 
-/// The new volumes of these placements that need an image for their snapshots. Each gets it before
-/// its first task: a conversion afterwards would stop a database in the middle of its first start.
+/// Returns the new volumes of these placements that need a disk image for their snapshots. Each
+/// gets the image before its first task starts, because a later conversion would stop a database in
+/// the middle of its first start.
 pub(super) fn to_prepare(
     state: &State,
     placements: &[(TaskId, NodeId)],

@@ -121,7 +121,7 @@ pub fn found(
         restore_tests: Default::default(),
         audit: Default::default(),
     };
-    // The level comes first: the settings, and a request right after `init`, may need it.
+    // Set the feature level first: the settings, and a request right after `init`, may need it.
     let first = vec![
         vec![StoreAction::RaiseFeatureLevel(FEATURE_LEVEL)],
         vec![

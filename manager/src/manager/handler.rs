@@ -56,7 +56,8 @@ impl RpcHandler for ManagerHandle {
     fn refused(&self, caller: &PeerIdentity, method: Method) {
         if method.access() == Access::Member && caller.role == NodeRole::Manager {
             self.parts.raft.roster().doubt();
-            // The store is read second, because only a leader's has all entries of its log.
+            // Check leadership before reading the store, because only a leader's store contains all
+            // entries of its log.
             let is_leader = self.consensus().leadership().borrow().is_leader();
             if is_leader && proves_lost_history(&self.store().view(), caller) {
                 self.parts.raft.abandon_log();
@@ -65,12 +66,13 @@ impl RpcHandler for ManagerHandle {
     }
 }
 
-/// Whether a call of Raft from `caller`, who has a manager's certificate, proves that `state` has
-/// gone back in time, as it does when the machine is reverted to a provider's snapshot.
+/// Whether a Raft call from `caller`, who has a manager's certificate, proves that `state` has gone
+/// back in time. That happens when the machine is reverted to a cloud provider's snapshot.
 ///
-/// That is so if `state` has never had a second manager: then nobody else can have the root's key,
-/// so a later state has issued that certificate. A former manager could have forged it, and so
-/// could the managers from before a recovery, which raises the last Raft id.
+/// The call is proof if `state` has never had a second manager. Nobody else can then have the
+/// root's key, so the certificate was issued from a later state. Otherwise a former manager could
+/// have forged it. So could the managers from before a recovery, which shows as a raised last Raft
+/// id.
 pub(super) fn proves_lost_history(state: &State, caller: &PeerIdentity) -> bool {
     let has_had_one_manager = state.cluster().is_some_and(|cluster| {
         cluster.last_raft_id == FIRST_RAFT_ID.0 && cluster.former_managers.is_empty()

@@ -1,5 +1,5 @@
-//! Makes sure that a manager without a sound log starts as a member of Raft that has never voted or
-//! acknowledged anything.
+//! Makes sure that a manager without an intact log starts as a new Raft member, which has never
+//! voted or acknowledged anything.
 //!
 //! An empty directory does not prove that a node is new, so the cluster is asked first. If it has a
 //! Raft id for the node already, the leader replaces that id. Only then is the old log moved aside.
@@ -36,8 +36,8 @@ impl Newcomer<'_> {
         Box::pin(self.prepare(Duration::ZERO))
     }
 
-    /// Afterwards the directory has no member, and the id that the cluster has for this node, if
-    /// any, is unused.
+    /// Afterwards the directory has no membership record, and the cluster's Raft id for this node,
+    /// if any, has never been used.
     pub(super) async fn prepare(&self, wait_max: Duration) -> Result<(), RaftJoinError> {
         let Self { disk, data_dir, node_id, connector, managers } = *self;
         let view = place::look_up(connector, managers, node_id, wait_max).await?;

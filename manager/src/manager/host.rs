@@ -10,9 +10,9 @@ use shoal_transport::Connector;
 use shoal_transport::query::{Nodes, OtherNodes, OwnNode};
 use std::sync::Arc;
 
-/// A manager's seams to the node that it runs on.
+/// A manager's interfaces to the node that it runs on.
 pub struct Host {
-    /// Answers the questions to this node.
+    /// Handles queries to this node.
     pub own_node: Arc<dyn OwnNode>,
     /// Calls the bulk ports of other nodes.
     pub calls: Arc<dyn Connector>,
@@ -24,7 +24,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// Starts the events, and returns what the manager can ask.
+    /// Starts emitting events, and returns the sources that the manager can query.
     pub(super) fn connect(self, context: &Context, node_id: NodeId) -> Sources {
         let Self { own_node, calls, long_calls, mesh, registries, events } = self;
         events::start(context, events);

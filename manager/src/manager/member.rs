@@ -67,8 +67,9 @@ impl MemberRecord {
     }
 }
 
-/// Says that whichever Raft id the cluster has for this node is unused, unless it is `spent`. The
-/// file is written before the node asks for an id, and deleted before it serves as a member.
+/// A marker file that says that the cluster's Raft id for this node is unused, unless that id is
+/// `spent`. The file is written before the node requests an id, and deleted before it serves as a
+/// member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Joining {
     /// The id that the node gives up.
@@ -106,7 +107,7 @@ pub(super) fn log_dir_name(raft_id: RaftNodeId) -> String {
     format!("log-{raft_id}")
 }
 
-/// Forgets the place in Raft and deletes its log: for a node that was demoted, has left, or starts
+/// Deletes the Raft membership record and its log, for a node that was demoted, has left, or starts
 /// over. The manager must have been shut down.
 ///
 /// # Errors
@@ -120,8 +121,8 @@ pub fn forget(disk: &dyn Disk, data_dir: &Path) -> Result<(), RecordError> {
     remove_logs(disk, data_dir, "")
 }
 
-/// Forgets the place in Raft, and keeps the log of `spent`, if there is one, instead of any older
-/// damaged log.
+/// Deletes the Raft membership record. The log of `spent`, if there is one, is kept, and replaces
+/// any older damaged log.
 pub(super) fn set_aside(
     disk: &dyn Disk,
     data_dir: &Path,

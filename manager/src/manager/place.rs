@@ -29,7 +29,7 @@ const PLACE_CHECK_PAUSE: Duration = Duration::from_secs(2);
 /// The pause between two rounds of asking all managers.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
 
-/// Why this node did not get a place.
+/// Why this node could not join Raft.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftJoinError {
     /// No manager is known.
@@ -45,7 +45,7 @@ pub enum RaftJoinError {
     /// No manager could decide in time.
     #[error("no leader has answered; one of the managers asked was {addr}")]
     TimedOut {
-        /// The manager with the most telling answer.
+        /// The manager with the most informative response.
         addr: SocketAddr,
         /// The manager's answer.
         #[source]
@@ -61,7 +61,7 @@ pub enum RaftJoinError {
     Record(#[from] RecordError),
 }
 
-/// This node as the leader has it.
+/// Fetches this node's object from the leader.
 pub(super) async fn look_up(
     connector: &dyn Connector,
     managers: &[ManagerPeer],
@@ -92,7 +92,7 @@ pub(super) async fn ask(
     Ok(answer.raft_id)
 }
 
-/// Has the leader give this node another Raft id than `old`.
+/// Asks the leader to replace this node's Raft id `old` with a new one.
 pub(super) async fn replace(
     connector: &dyn Connector,
     managers: &[ManagerPeer],
@@ -108,8 +108,8 @@ pub(super) async fn replace(
     }
 }
 
-/// Asks one manager after the other until the leader answers. A node whose own manager does not run
-/// refuses everybody, so a refusal counts only once all were asked.
+/// Tries the managers one by one until the leader responds. A node whose manager is not running
+/// rejects every request, so a rejection counts only once all managers were tried.
 async fn call_leader<Req: Serialize + Sync, Resp: DeserializeOwned>(
     connector: &dyn Connector,
     managers: &[ManagerPeer],
@@ -174,7 +174,7 @@ pub(super) struct Membership<'a> {
 }
 
 impl Membership<'_> {
-    /// Returns once the cluster reports a different place in Raft for this node than `raft_id`.
+    /// Returns once the cluster reports a different Raft id for this node than `raft_id`.
     pub(super) async fn superseded(&self, managers: impl Fn() -> Vec<ManagerPeer>) {
         loop {
             tokio::time::sleep(PLACE_CHECK_PAUSE).await;
@@ -218,7 +218,8 @@ impl Membership<'_> {
         self.context.cancel.run_until_cancelled(announced).await;
     }
 
-    /// The store may lack the end of the log until a leader is heard, so Raft's members count too.
+    /// The store may lack the last log entries until a leader is heard from, so also check Raft's
+    /// member list.
     fn address_is_outdated(&self) -> bool {
         let view = self.context.store.view();
         let stored = view.node(self.node_id).and_then(|node| node.manager.as_ref());

@@ -6,8 +6,8 @@ use shoal_model::store::command::ObjectKey;
 use shoal_store::{Change, WatchItem};
 
 impl ManagerHandle {
-    /// Ends once the port's settings, a certificate or this node's addresses may be other than at
-    /// this call.
+    /// Completes once the port's settings, a certificate or this node's addresses may have changed
+    /// since this call.
     pub fn port_changed(&self) -> BoxFuture<'static, ()> {
         let mut changes = self.store().watch();
         let own = self.parts.node_id;

@@ -1,4 +1,5 @@
-//! Backups, and a cluster of one manager from a backup or from a survivor's log.
+//! Writes and reads backups, and recovers a single-manager cluster from a backup or from a
+//! surviving manager's log.
 
 use super::member::{self, MemberRecord, RecordError};
 use crate::ca_server::new_node;
@@ -63,7 +64,7 @@ pub enum RecoveryError {
     Record(#[from] RecordError),
 }
 
-/// Seals `state`, and checks that [`read_backup`] takes the result.
+/// Encrypts `state` into a backup, and checks that [`read_backup`] accepts the result.
 ///
 /// # Errors
 /// See [`RecoveryError`].
@@ -104,10 +105,10 @@ pub fn read_backup(backup: &[u8], key: &UnlockKey) -> Result<State, RecoveryErro
     }
 }
 
-/// Withdraws what a backup would otherwise bring back: join tokens that were rotated since, claims
-/// on DNS records and on floating IPs, the right to remove backups, and keys in the clear on a node
-/// that `is_sealed`. A backup of 0.1.0 that has volumes gets the feature level at which their
-/// generation markers are compared.
+/// Revokes what restoring a backup would otherwise bring back: join tokens that were rotated since,
+/// ownership of DNS records and floating IPs, the permission to remove backups, and unencrypted
+/// keys on a node that `is_sealed`. A backup from 0.1.0 that has volumes is raised to the feature
+/// level at which their generation markers are compared.
 ///
 /// # Errors
 /// See [`RecoveryError`].
@@ -127,13 +128,14 @@ pub fn renew_backup(
     let mut restored = ingress::current(state);
     ingress::forget_holders(&mut restored);
     actions.extend(ingress::write(state, restored));
-    // Only nodes of this level report their generation markers, and only they leave the tasks of
-    // volumes alone until then.
+    // Only nodes at this feature level report their generation markers, and only they leave tasks
+    // with volumes alone until they have reported.
     let is_held = state.nodes().any(|node| node.spec.labels.contains_key(level::HOLD_LABEL));
     let must_rise = !is_held && state.volumes().any(|volume| volume.has_local_data());
     if must_rise || state.feature_level() >= level::V0_2 {
         actions.push(StoreAction::RaiseFeatureLevel(level::V0_2));
-        // A lost manager may have been given a volume since, so managers owe their reports too.
+        // A lost manager may have been given a volume since the backup, so managers must report
+        // too.
         let managers = state.nodes().filter(|node| node.manager.is_some());
         actions
             .extend(managers.map(|node| StoreAction::Update(Object::Node(Box::new(owing(node))))));
@@ -156,10 +158,10 @@ pub struct Recovery {
 }
 
 impl Recovery {
-    /// Makes the node that signed the request the only manager, and all other managers workers. A
-    /// key that `state` does not know becomes a new node, with `availability`. The unlock key that
-    /// its files are `sealed_with` stays in force. So does its `present` certificate, if it will do
-    /// and only an external CA could sign another.
+    /// Makes the node that signed the request the only manager, and turns all other managers into
+    /// workers. If `state` does not know the node's key, a new node is created with `availability`.
+    /// The unlock key in `sealed_with`, which protects the node's files, stays valid. So does its
+    /// `present` certificate, if it is usable and only an external CA could sign a new one.
     ///
     /// # Errors
     /// See [`RecoveryError`].
@@ -175,9 +177,9 @@ impl Recovery {
         let request = SigningRequest::parse(signing_request_der)?;
         let now = clock.now();
         let cluster = Arc::clone(state.cluster().ok_or(RecoveryError::NoCluster)?);
-        // The lost history has used Raft ids and versions beyond this state's. The clock is ahead
-        // of both, so the former managers' messages never reach this log, and no node sees a
-        // version twice.
+        // The lost history has used Raft ids and versions beyond this state's. The current time in
+        // milliseconds is larger than both, so continue from it. The former managers' messages then
+        // never reach this log, and no node sees a version twice.
         let now_ms = u64::try_from(now.since(Timestamp(0)).as_millis()).unwrap_or_default();
         let raft_id = RaftNodeId(now_ms.max(cluster.last_raft_id + 1));
         let index = now_ms.max(state.version().0 + 1);
@@ -262,16 +264,16 @@ impl Recovery {
     }
 }
 
-/// The node, as one whose generation markers the volumes wait for. A node that has never had a
-/// session has no data.
+/// Returns the node, marked so that volumes wait for it to report its generation markers. A node
+/// that has never had a session has no data.
 fn owing(node: &Node) -> Node {
     let mut node = node.clone();
     node.data.owes_report = node.description.is_some();
     node
 }
 
-/// Gives `node` its role in a cluster whose only manager is `own`. The other managers are gone on
-/// the operator's confirmation, so nothing waits for them.
+/// Gives `node` its role in a cluster whose only manager is `own`. The operator has confirmed that
+/// the other managers are gone, so nothing waits for them.
 fn recast(node: &Node, own: NodeId, level: u32) -> Option<StoreAction> {
     let role = if node.id == own { NodeRole::Manager } else { NodeRole::Worker };
     let is_awaited = level >= level::V0_2 && (node.id == own || node.manager.is_none());

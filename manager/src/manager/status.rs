@@ -1,5 +1,5 @@
-//! What is wrong, as this manager knows it. It asks no other manager, so it also answers without a
-//! leader.
+//! The cluster's conditions, as this manager knows them. No other manager is queried, so this also
+//! works without a leader.
 
 use super::ManagerHandle;
 use crate::lost_quorum;

@@ -12,12 +12,13 @@ pub struct SystemClock;
 impl WallClock for SystemClock {
     fn now(&self) -> Timestamp {
         let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        // A clock before 1970 is as good as one at 1970: nothing is ordered by it.
+        // A clock before 1970 is treated as 1970. That is harmless, because no ordering depends on
+        // it.
         Timestamp::from_unix(since_epoch.unwrap_or(Duration::ZERO))
     }
 }
 
-/// The operating system's random numbers, by way of a generator that is fit for secrets.
+/// Random numbers from a cryptographically secure generator that the operating system seeds.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RandomIds;
 

@@ -27,7 +27,8 @@ pub(super) struct TicksFile {
 }
 
 impl TicksFile {
-    /// A damaged file counts as none: managers work together whatever their ticks.
+    /// A damaged file counts as missing. That is safe, because managers with different ticks can
+    /// still work together.
     pub(super) fn load(&self) -> RaftTicks {
         let bytes = self.disk.read_small(&self.path);
         let ticks = bytes.ok().and_then(|bytes| codec::decode::<RaftTicks>(&bytes).ok());

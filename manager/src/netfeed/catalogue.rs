@@ -1,4 +1,5 @@
-//! All records sent to any node, and the nodes that each concerns, updated incrementally.
+//! An incrementally updated catalogue of all network records, and of the nodes that receive each
+//! record.
 //!
 //! A record belongs to topics, and a node receives the records of the topics that it follows. A
 //! changed object causes only a few records to be re-examined, however many nodes and services
@@ -7,9 +8,9 @@
 //! * A node follows itself, each network that it has a lease in, and the topic for published ports.
 //! * A network, its leases, the services and endpoints in it, and the nodes that have a lease in it
 //!   belong to the network's topic.
-//! * A service with ports on every node, its endpoints, and the nodes and leases behind them belong
-//!   to all nodes; and the nodes behind them know all nodes. A node with [`FULL_MESH_LABEL`] counts
-//!   as one of those.
+//! * A service with ports on every node, its endpoints, and the nodes and leases that host those
+//!   endpoints are sent to all nodes. The hosting nodes in turn receive the records of all nodes. A
+//!   node with [`FULL_MESH_LABEL`] is treated like a hosting node.
 //! * The addresses of every daemon belong to all nodes.
 //! * A manager relays between nodes that have no direct path. So it counts as a node with
 //!   [`FULL_MESH_LABEL`], and gets all leases and their networks.
@@ -33,16 +34,16 @@ use std::sync::Arc;
 /// A group of records that a node can follow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
-    /// The records of this one node.
+    /// The records that only this node receives.
     Node(NodeId),
     /// All nodes in a network.
     Network(NetworkId),
-    /// All nodes: ports that are published on every one of them, and the addresses of daemons.
+    /// Followed by all nodes: the ports that are published on every node, and the daemon addresses.
     Ingress,
-    /// Nodes that have tasks behind such ports: any node may send them its clients, so they know
-    /// every node.
+    /// Followed by the nodes whose tasks serve ports published on every node. Any node may forward
+    /// clients to them, so they need the record of every node.
     Entrances,
-    /// The nodes that run a proxy. No other node gets the keys of sites.
+    /// Followed by the nodes that run a proxy. No other node receives the sites' private keys.
     Proxies,
     /// The nodes that relay packets between others.
     Relays,
@@ -72,7 +73,7 @@ pub struct Difference {
 pub struct Differences {
     /// Changed records by key.
     pub records: Vec<Difference>,
-    /// Nodes that follow other topics than before.
+    /// Nodes whose set of followed topics has changed.
     pub followers: BTreeSet<NodeId>,
 }
 
@@ -83,8 +84,8 @@ pub struct Catalogue {
     by_topic: BTreeMap<Topic, BTreeSet<NetKey>>,
     /// Networks in which a node has a lease.
     leased: BTreeMap<NodeId, BTreeSet<NetworkId>>,
-    /// How many endpoints behind published ports are on a node, and with an address in which
-    /// network.
+    /// The number of endpoints behind published ports: per node, and (in the next field) per
+    /// network and node.
     ingress_nodes: BTreeMap<NodeId, usize>,
     ingress_leases: BTreeMap<(NetworkId, NodeId), usize>,
     /// The nodes that run a proxy.
@@ -152,12 +153,13 @@ impl Catalogue {
             .collect()
     }
 
-    /// Brings the records of `dirty`, and those that depend on them, in line with `state`.
+    /// Recomputes the records in `dirty`, and the records that depend on them, from `state`.
     pub fn update(&mut self, state: &State, mut dirty: BTreeSet<NetKey>) -> Differences {
         let mut differences = Differences::default();
         self.former_ports.follow(state, &mut dirty);
-        // Endpoints decide which nodes and leases stand behind published ports, leases decide which
-        // peers need a node's record: so each kind comes after those that it follows from.
+        // Endpoints determine which nodes and leases serve published ports, and leases determine
+        // which peers need a node's record. So each kind of record is processed after the kinds
+        // that it depends on.
         for rank in 0..=2 {
             let now: Vec<NetKey> =
                 dirty.iter().filter(|key| rank_of(**key) == rank).copied().collect();
@@ -240,8 +242,9 @@ impl Catalogue {
             NetRecord::Routes(_) | NetRecord::Site(_) => BTreeSet::from([Topic::Proxies]),
             NetRecord::Daemon(_) => BTreeSet::from([Topic::Ingress]),
             NetRecord::Network(network) => {
-                // A node gets a route for each network that it knows. That of an unused network
-                // could only hide a network of the host.
+                // A node installs a route for each network that it receives. An unused network is
+                // not sent to relays, because its route would do nothing but possibly shadow a host
+                // network.
                 let relays = state.leases_in(network.id).next().map(|_| Topic::Relays);
                 relays.into_iter().chain([Topic::Network(network.id)]).collect()
             }
@@ -400,7 +403,7 @@ fn networks_of(endpoint: &NetEndpoint) -> impl Iterator<Item = NetworkId> + '_ {
     endpoint.endpoints.iter().map(|end| end.network_id)
 }
 
-/// The records that a change of the store concerns at first hand. `state` is the store with the
+/// Marks the records that a store change directly affects as dirty. `state` already includes the
 /// change.
 pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
     ingress::dirty(state, change, dirty);
@@ -430,19 +433,20 @@ pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
             if concerns(&change.before) || concerns(&change.after) {
                 dirty.insert(NetKey::Endpoint(EndpointId::Task(id)));
             }
-            // The former ports of a service follow from its tasks.
+            // A service's former ports are derived from its tasks.
             let task = change.newest().and_then(Entity::as_task);
             if let Some(task) = task
                 && state.service(task.service_id).is_some_and(|it| it.ports != task.ports)
             {
                 dirty.insert(NetKey::Service(task.service_id));
             }
-            // A task on a lost node leaves its host name to its replacement, so its record is
-            // examined again when another task in its place changes.
+            // A task on a lost node hands its host name over to its replacement, so its record is
+            // re-examined when another task in the same slot changes.
             let beside = task.into_iter().flat_map(|task| state.tasks_beside(task));
             let lost = beside.filter(|old| old.node_id.is_some_and(|node| is_lost(state, node)));
             dirty.extend(lost.map(|old| NetKey::Endpoint(EndpointId::Task(old.id))));
-            // A task with volumes may pass its addresses on, or decide whether there is a group.
+            // A task with volumes may hand its addresses over to its successor, or determine
+            // whether a replica group exists.
             if let Some(task) = task.filter(|task| !task.volumes.is_empty()) {
                 let tasks = state.tasks_by_service(task.service_id);
                 dirty.extend(tasks.filter_map(|task| unready_endpoint(task)));
@@ -461,7 +465,8 @@ pub fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
     }
 }
 
-/// Everything on a node goes out of rotation with it, and comes back with it.
+/// Marks a node's endpoints as dirty, because they leave and re-enter rotation together with the
+/// node.
 fn dirty_node(state: &State, id: NodeId, dirty: &mut BTreeSet<NetKey>) {
     let tasks = state.tasks_by_node(id);
     for task in tasks.filter(|task| !task.endpoints.is_empty()) {
@@ -478,8 +483,8 @@ fn dirty_tasks(state: &State, id: ServiceId, dirty: &mut BTreeSet<NetKey>) {
     dirty.extend(with_ends.map(|task| NetKey::Endpoint(EndpointId::Task(task.id))));
 }
 
-/// The names of a replica group also lead to members that are not ready, and a change of one
-/// service can make or end a group of several.
+/// The DNS names of a replica group also resolve to members that are not ready. A change to one
+/// service can create or dissolve a group that spans several services.
 fn dirty_unready_members(state: &State, service: &Service, dirty: &mut BTreeSet<NetKey>) {
     let has_volumes = service.spec.task.written_volumes().next().is_some();
     if !has_volumes && service.spec.replica_group == Membership::Auto {
@@ -495,8 +500,8 @@ fn unready_endpoint(task: &Task) -> Option<NetKey> {
     is_unready.then_some(NetKey::Endpoint(EndpointId::Task(task.id)))
 }
 
-/// `None`: there is no such node. Its endpoints are then no longer a last resort, as they are while
-/// it is down.
+/// Returns `None` if the node does not exist. The endpoints of a down node are still used as a last
+/// resort, but those of a removed node are not.
 fn is_down(entity: &Option<Entity>) -> Option<bool> {
     let down = |node: &Node| node.status.state == NodeState::Down;
     match entity {

@@ -1,4 +1,5 @@
-//! What proxies have told the leader about failing requests, until `loops::analysis` takes it.
+//! Buffers the proxies' reports about failing requests on the leader, until `loops::analysis`
+//! consumes them.
 
 use parking_lot::Mutex;
 use shoal_model::NodeId;
@@ -7,14 +8,15 @@ use shoal_model::route::traffic_poll::{Counts, TrafficPollAnswer};
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
 
-/// The maximum number of answers of one node that wait. An honest node sends one for each poll.
+/// The maximum number of queued poll responses per node. A well-behaved node sends one response per
+/// poll.
 const ANSWERS_PER_NODE_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct News {
     /// `None`: the node's proxy does not run.
     pub(crate) answers: Vec<(NodeId, Option<TrafficPollAnswer>)>,
-    /// The latest requests of the routes that have failed some.
+    /// The latest request counts of the routes that have had failed requests.
     pub(crate) failures: BTreeMap<RouteKey, Counts>,
 }
 

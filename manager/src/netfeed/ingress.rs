@@ -33,7 +33,8 @@ pub(super) fn proxy(state: &State, node: &Node) -> Option<NetProxy> {
 }
 
 pub(super) fn routes(state: &State, service: &Service) -> Option<NetRoutes> {
-    // A spec with the access port's name is refused, but Traefik's labels may still ask for it.
+    // A spec that uses the access port's host name is rejected, but Traefik labels may still define
+    // a route for that name.
     let wanted = state.routes_and_closed_of(service.id);
     let served = wanted.filter(|wanted| !state.is_port_name(wanted.spec.key.host.as_str()));
     let routes: BTreeMap<_, _> =
@@ -45,11 +46,13 @@ pub(super) fn routes(state: &State, service: &Service) -> Option<NetRoutes> {
     })
 }
 
-/// A route whose secret is missing still demands a login, which nobody has.
+/// Builds the proxy's record for a route. If the route's secret is missing, the route still
+/// requires a login, but no credentials from that secret are valid.
 fn route(state: &State, Route { service, spec, .. }: Route<'_>) -> ProxyRoute {
     let mut options = spec.options.clone();
     options.stopped_page = None;
-    // A stored page is within the bound, unless a rollback has named a config that grew meanwhile.
+    // A stored page is within the size limit, unless a rollback has restored a reference to a
+    // config that has grown in the meantime.
     let page = |name: Option<&str>| {
         let data = &state.route_page(name?)?.newest.data.0;
         (data.len() <= PAGE_BYTES_MAX).then(|| data.clone())
@@ -71,7 +74,8 @@ fn route(state: &State, Route { service, spec, .. }: Route<'_>) -> ProxyRoute {
     }
 }
 
-/// Of the access port's certificate, proxies get only the challenge.
+/// Builds the proxies' record for a certificate. For the access port's certificate, it contains
+/// only the ACME challenge.
 pub(super) fn site(state: &State, stored: &Certificate) -> Option<NetSite> {
     let certificate = match (stored.served(), stored.served_temporary()) {
         _ if state.is_port_name(&stored.name) => None,
@@ -96,29 +100,29 @@ fn in_pem(chain_der: &[Vec<u8>], key: &[u8]) -> Option<SiteCertificate> {
     Some(SiteCertificate { chain, key: Redacted(pem(label, key)) })
 }
 
-/// What the catalogue's routes lead to.
+/// The backends of the catalogue's routes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Targets {
     /// How many services have routes.
     services: usize,
-    /// How many challenges there are to answer. That of the access port needs proxies even without
-    /// a route.
+    /// The number of pending ACME challenges. The access port's challenge needs proxies even if
+    /// there are no routes.
     challenges: usize,
-    /// The ports of each service that routes lead to or ask for pages, and how many routes lead to
-    /// each.
+    /// The service ports that routes forward to or fetch pages from, and the number of routes that
+    /// forward to each.
     served: BTreeMap<(ServiceId, u16), usize>,
-    /// The services that authenticate requests, and how many routes ask each.
+    /// The services that authenticate requests, and the number of routes that use each.
     asked: BTreeMap<AuthTarget, usize>,
     /// The networks in which proxies reach tasks, and for how many services.
     networks: BTreeMap<NetworkId, usize>,
 }
 
-/// A service that a route asks about its requests.
+/// A service that a route calls to authenticate its requests.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct AuthTarget {
     name: String,
     port: u16,
-    /// If a service has one of these names, the route asks that one instead.
+    /// If a service with one of these names exists, the route calls that service instead.
     preferred: Vec<String>,
 }
 
@@ -152,8 +156,8 @@ impl Targets {
         self.services > 0 || self.challenges > 0
     }
 
-    /// Whether the record `key` is needed. One that exists only for the sake of routes is not,
-    /// unless some route needs it.
+    /// Whether the record `key` is needed. A record that exists only to support routes is needed
+    /// only while some route uses it.
     pub(super) fn need(&self, state: &State, key: NetKey) -> bool {
         match key {
             NetKey::Proxy(_) => self.needs_proxies(),
@@ -168,7 +172,7 @@ impl Targets {
         }
     }
 
-    /// Notes a changed record. Returns whether the networks have changed.
+    /// Updates the counts for a changed record. Returns whether the set of networks has changed.
     pub(super) fn replace(
         &mut self,
         state: &State,
@@ -178,7 +182,8 @@ impl Targets {
     ) -> bool {
         let needed_proxies = self.needs_proxies();
         let mut moved = false;
-        // The new record counts first, so that what both have is never gone in between.
+        // Count the new record first, so that a target shared by both records never drops to zero
+        // in between.
         for (record, more) in [(after, true), (before, false)] {
             match record {
                 Some(NetRecord::Routed(routed)) => {
@@ -231,14 +236,14 @@ impl Targets {
     }
 }
 
-/// The records from which all others for proxies follow.
+/// Marks as dirty the records from which all other proxy records are derived.
 pub(super) fn dirty_all(state: &State, dirty: &mut BTreeSet<NetKey>) {
     dirty.extend(state.nodes().map(|node| NetKey::Proxy(node.id)));
     dirty.extend(state.services().map(|service| NetKey::Routes(service.id)));
     dirty.extend(state.certificates().map(|certificate| NetKey::Site(certificate.id)));
 }
 
-/// The records that a change of the store concerns at first hand.
+/// Marks the records that a store change directly affects as dirty.
 pub(super) fn dirty(state: &State, change: &Change, dirty: &mut BTreeSet<NetKey>) {
     // Traefik's labels are evaluated together, so those of one service may open or close the routes
     // of any other.
@@ -314,7 +319,7 @@ fn dirty_with(state: &State, entity: &Entity, dirty: &mut BTreeSet<NetKey>) {
 }
 
 /// Marks the services that are called `name` without a stack's prefix as changed, because routes
-/// may fall back to them. For example, routes of the stack `shop` ask `auth` only while there is no
+/// may fall back to them. For example, routes of the stack `shop` use `auth` only while there is no
 /// `shop_auth`.
 fn dirty_namesakes(state: &State, name: &str, dirty: &mut BTreeSet<NetKey>) {
     let short_names = name.match_indices('_').map(|(place, _)| &name[place + 1..]);

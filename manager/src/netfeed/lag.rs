@@ -1,4 +1,5 @@
-//! Which nodes are behind with their network state, and which services that concerns. Pure.
+//! Tracks which nodes lag behind in applying their network state, and which services are affected.
+//! Does no I/O.
 
 use super::records::{has_ingress, is_reachable};
 use shoal_model::{Availability, NodeId, Service, Task, TaskState, Version};
@@ -11,14 +12,14 @@ use tokio::time::Instant;
 /// A node that leaves one change unapplied for this long is stale.
 const LAG_MAX: Duration = Duration::from_secs(5);
 
-/// For each node that is behind, a version that it lacks, and since when. That outlasts the node's
-/// feed, because a state that can't be delivered ends each feed at once.
+/// For each lagging node, a version that it has not applied, and since when. An entry outlives the
+/// node's feed, because a state that can't be delivered terminates every new feed immediately.
 #[derive(Default)]
 pub(super) struct Lags(BTreeMap<NodeId, (Version, Instant)>);
 
 impl Lags {
-    /// Notes the version that each node has, and returns the stale nodes. In a busy cluster a node
-    /// may never have the `newest` version, and yet keep up.
+    /// Records the version that each node has applied, and returns the stale nodes. In a busy
+    /// cluster, a node may be keeping up even though it never has the `newest` version.
     pub(super) fn observe(
         &mut self,
         applied: impl Iterator<Item = (NodeId, Version)>,

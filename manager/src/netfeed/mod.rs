@@ -1,19 +1,19 @@
 //! The network feed: sends each node the network state that it needs, and tracks when a change is
 //! in force everywhere.
 //!
-//! The feeds run on the leader only and keep nothing durable: which version each node has applied
-//! lives in memory and dies with the term. A node whose lease is over is not waited for: it refuses
-//! on its own what it can't confirm.
+//! The feeds run only on the leader and persist nothing: the version that each node has applied is
+//! kept in memory and lost when the term ends. The leader does not wait for a node whose lease has
+//! expired, because that node itself refuses whatever it can't confirm.
 //!
 //! * `records`: pure conversion of stored objects into records for nodes.
-//! * [`catalogue`]: all records with whom they concern, kept up to date change by change, pure.
+//! * [`catalogue`]: all records and their recipients, updated incrementally, pure.
 //! * `ingress`: the records for proxies, pure. `traffic`: what proxies have counted.
 //! * `ports`: the published ports of tasks whose spec is not their service's, pure.
-//! * `inbox`: what proxies have said about failing requests.
+//! * `inbox`: the proxies' reports about failing requests.
 //! * `lag`: which nodes are behind, pure.
-//! * `rotation`: when nodes make new keys, pure.
-//! * `term`: the feeds of one leadership, and what they have applied.
-//! * `stream`: one node's feed. `relay`: its way through a manager that does not lead.
+//! * `rotation`: the schedule for WireGuard key rotation, pure.
+//! * `term`: the feeds of one leadership term, and the versions that nodes have applied.
+//! * `stream`: one node's feed. `relay`: forwards a feed through a follower.
 
 pub mod catalogue;
 mod count;
@@ -55,8 +55,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-/// The feeds of a new term begin at about the same time as its loops, which look for them this
-/// often.
+/// How often the control loops check whether the feeds of a new term have started. Feeds and loops
+/// start at about the same time.
 const TERM_PERIOD: Duration = Duration::from_secs(1);
 
 /// The feeds of this manager, while it leads. Clones share it.
@@ -79,7 +79,7 @@ impl NetFeeds {
         self.0.lock().clone()
     }
 
-    /// This manager leads from now on.
+    /// Starts the feeds when this manager becomes the leader.
     pub(crate) fn begin(
         &self,
         store: Store,
@@ -91,7 +91,7 @@ impl NetFeeds {
         term
     }
 
-    /// This manager leads no more.
+    /// Stops the feeds when this manager loses leadership.
     pub(crate) fn end(&self) {
         *self.0.lock() = None;
     }
@@ -108,7 +108,8 @@ impl NetFeeds {
         node_id: Option<NodeId>,
         mut stream: RpcStream,
     ) {
-        // A deposed leader would take the node's routes back to tasks that have ended.
+        // Confirm leadership first: a deposed leader would send stale state, and point the node's
+        // routes back at tasks that have ended.
         let is_leader = self.term().is_some() && consensus.read_barrier().await.is_ok();
         match (self.term().filter(|_| is_leader), node_id) {
             (Some(term), Some(node_id)) => stream::run(term, node_id, stream).await,
@@ -134,8 +135,8 @@ impl NetFeeds {
     /// changed something.
     ///
     /// # Errors
-    /// `deadline` has passed, with the nodes that were waited for; or this manager leads no more,
-    /// with none.
+    /// `deadline` has passed, and the error lists the nodes that had not confirmed; or this manager
+    /// is no longer the leader, and the list is empty.
     pub async fn wait_confirmed(
         &self,
         version: Version,
@@ -152,8 +153,8 @@ impl NetFeeds {
         self.term().map(|term| term.stale()).unwrap_or_default()
     }
 
-    /// Keeps a service from counting as converged while a node lacks the way to its tasks. That is
-    /// no failure, because a rollback would not reach the node either.
+    /// Keeps a service from counting as converged while a node lacks the routes to its tasks. This
+    /// does not count as a failure, because a rollback would not reach the node either.
     pub(crate) fn hold_back(
         &self,
         state: &State,
@@ -177,8 +178,8 @@ impl NetFeeds {
         }
     }
 
-    /// The tasks out of rotation that still have requests of some proxy; none while this manager
-    /// does not lead.
+    /// The tasks that are out of rotation but still have open requests from a proxy. Empty while
+    /// this manager is not the leader.
     pub(crate) fn draining(&self) -> BTreeSet<shoal_model::TaskId> {
         self.term().map(|term| term.draining()).unwrap_or_default()
     }
@@ -194,7 +195,7 @@ impl NetFeeds {
         self.term().map(|term| term.traffic()).unwrap_or_default()
     }
 
-    /// What each ingress node has last said about paths that fail.
+    /// Each ingress node's latest report about failing paths.
     pub(crate) fn failing_paths(&self) -> Vec<FailingPaths> {
         self.term().map(|term| term.failing_paths()).unwrap_or_default()
     }
@@ -206,7 +207,7 @@ impl NetFeeds {
         }
     }
 
-    /// The answers to polls, and the failures of routes, since the last call.
+    /// Returns the poll responses and route failures received since the last call.
     pub(crate) fn take_news(&self) -> inbox::News {
         self.term().map(|term| term.inbox.take()).unwrap_or_default()
     }
@@ -221,7 +222,7 @@ impl NetFeeds {
         }
     }
 
-    /// Returns when a node has reported whom it suspects.
+    /// Returns when a node has reported which peers do not respond to its probes.
     pub(crate) async fn suspects_reported(&self) {
         loop {
             match self.term() {

@@ -1,7 +1,8 @@
 //! The published ports of tasks whose spec is not their service's current one. Pure.
 //!
-//! A task gets the connections of its own ports, at its own targets. The node at which a connection
-//! enters and the node of the task must agree on that, so it begins with feature level 11.
+//! A task receives connections for the ports in its own spec, at its own target ports. This
+//! requires feature level 11, because the node that accepts a connection and the task's node must
+//! agree on it.
 
 use super::count::count;
 use shoal_model::cluster::level;
@@ -15,8 +16,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// The most former ports of one service, counted together with their address blocks. Each task may
-/// be of another version, so the bounds of a spec don't limit them.
+/// The maximum number of former ports of one service, counted together with their address blocks.
+/// Each task may have a different spec version, so the limits on a single spec don't bound this
+/// number.
 const FORMER_ENTRIES_MAX: usize = 4_096;
 
 type PortKey = (Protocol, u16);
@@ -29,7 +31,8 @@ pub(super) fn is_ingress(port: &PortConfig) -> bool {
     port.mode == PublishMode::Ingress
 }
 
-/// Where published ports lead in the task. `None` if the record of its service says that.
+/// The task's own target ports for its published ports. Returns `None` if the service's record
+/// already has the right targets.
 pub(super) fn own_targets(state: &State, task: &Task) -> Option<TaskTargets> {
     let service = state.service(task.service_id)?;
     let id = |network: &NetworkAttachment| network.network_id;
@@ -39,11 +42,12 @@ pub(super) fn own_targets(state: &State, task: &Task) -> Option<TaskTargets> {
     if is_like_service || state.feature_level() < level::V0_4 {
         return None;
     }
-    // A task also serves a port that it has in host mode, once that is published on every node.
+    // A task also serves a port that it has in host mode, once the service publishes that port on
+    // every node.
     let published = task.ports.iter().chain(&service.ports).filter(|port| is_ingress(port));
     let published: BTreeSet<PortKey> = published.map(key_of).collect();
     let ports = task.ports.iter().filter(|port| published.contains(&key_of(port)));
-    // If its first network has no IPv6, the task has an address for that in the ingress network.
+    // If the task's first network has no IPv6, the task has an IPv6 address in the ingress network.
     let first = task.endpoints.first()?;
     let is_unnamed = |endpoint: &&Endpoint| networks().all(|id| id != endpoint.network_id);
     let ipv6 = first.ipv6.or_else(|| task.endpoints.iter().find(is_unnamed)?.ipv6);
@@ -63,13 +67,14 @@ pub(super) struct FormerPorts {
 }
 
 impl FormerPorts {
-    /// Examines the services in `dirty`. It adds all services with former ports, because a change
-    /// of any other object may have taken such a port, or released it.
+    /// Examines the services in `dirty`. Also adds all services with former ports to `dirty`,
+    /// because a change to any other object may have taken or released such a port.
     pub(super) fn follow(&mut self, state: &State, dirty: &mut BTreeSet<NetKey>) {
         if state.feature_level() < level::V0_4 {
             return;
         }
-        // A new level changes no object, but it changes the records of an update that is under way.
+        // Raising the feature level changes no object, but it does change the records of an update
+        // in progress.
         if !std::mem::replace(&mut self.has_level, true) {
             dirty.extend(state.services().map(|service| NetKey::Service(service.id)));
             let tasks = state.tasks().filter(|task| !task.endpoints.is_empty());
@@ -100,7 +105,8 @@ impl FormerPorts {
     }
 }
 
-/// The ports that tasks which are to keep running publish on every node, and the spec does not.
+/// The ports that are no longer in the spec, but are still published on every node by tasks that
+/// should keep running.
 fn of_older_tasks(state: &State, service: &Service) -> Vec<PortConfig> {
     let mut older = Vec::from_iter(state.tasks_by_service(service.id).filter(|task| {
         task.desired <= TaskState::Running
@@ -116,8 +122,8 @@ fn of_older_tasks(state: &State, service: &Service) -> Vec<PortConfig> {
     for port in &service.ports {
         wanted.remove(&key_of(port));
     }
-    // The last spec that had a port decides on its addresses and clients, so that removing a port
-    // does not undo a restriction.
+    // A port's addresses and allowed clients come from the last spec that had the port, so that
+    // removing a port does not lift a restriction.
     let previous = service.previous_spec.iter().map(|spec| &spec.endpoint.ports);
     let mut former = Vec::new();
     for ports in previous.chain(older.iter().map(|task| &task.ports)) {

@@ -33,7 +33,7 @@ pub(super) fn has_ingress(service: &Service) -> bool {
     service.ports.iter().any(is_ingress)
 }
 
-/// The record of `key` as `state` has it; `None`: there is nothing to send.
+/// Builds the record for `key` from `state`. Returns `None` if there is nothing to send.
 pub(crate) fn record(state: &State, key: NetKey) -> Option<NetRecord> {
     match key {
         NetKey::Node(id) => node(state, state.node(id)?).map(NetRecord::Node),
@@ -93,8 +93,8 @@ fn machine_addrs(node: &Node, description: &NodeDescription) -> BTreeSet<IpAddr>
     all.chain(node.status.addr.parse().ok()).filter(|ip| !ip.is_unspecified()).collect()
 }
 
-/// A worker's ports count only at the address that its session comes from, which is the only one
-/// that it has proved.
+/// A worker's ports are accepted only at the source address of its session, because that is the
+/// only address that it has proved to own.
 fn daemon(node: &Node) -> Option<NetDaemon> {
     let description = node.description.as_ref()?;
     let machine_addrs = machine_addrs(node, description);
@@ -125,7 +125,8 @@ fn lease(lease: &AddressLease) -> NetLease {
     NetLease { network_id: lease.network_id, node_id: lease.node_id, blocks: lease.blocks.clone() }
 }
 
-/// A service that is being removed is no longer sent: its name may belong to another one already.
+/// A service that is being removed is no longer sent, because another service may already have its
+/// name.
 fn service(service: &Service) -> Option<NetService> {
     let spec = &service.spec;
     (!service.pending_delete).then(|| NetService {
@@ -144,7 +145,8 @@ fn service(service: &Service) -> Option<NetService> {
 }
 
 fn routed(state: &State, service: &Service) -> Option<NetRouted> {
-    // The record is not computed again when a task without an address changes.
+    // Only tasks with an address count, because this record is not recomputed when a task without
+    // an address changes.
     let has_address = |task: &Task| !task.status.state.is_terminal() && !task.endpoints.is_empty();
     let tasks = || state.tasks_by_service(service.id).filter(|task| has_address(task));
     let canaries = tasks().filter(|task| service.is_canary(task) && in_rotation(state, task));
@@ -166,8 +168,9 @@ fn routed(state: &State, service: &Service) -> Option<NetRouted> {
     })
 }
 
-/// The record of a task's network endpoint. It exists from when the task got its addresses until
-/// the task has ended. An inherited address has only the record of the task that uses it.
+/// The record of a task's network endpoint. It exists from when the task gets its addresses until
+/// the task has ended. For an inherited address, only the task that currently uses the address has
+/// a record.
 fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
     let node_id = task.node_id?;
     if task.endpoints.is_empty()
@@ -176,7 +179,8 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
     {
         return None;
     }
-    // Only a proxy can give a canary its share, so no address or name of the service leads to it.
+    // Only a proxy can send a canary its percentage of the traffic, so none of the service's
+    // addresses or DNS names leads to a canary.
     let is_stable = state.service(task.service_id).is_none_or(|service| !service.is_canary(task));
     Some(NetEndpoint {
         id: EndpointId::Task(task.id),
@@ -197,9 +201,10 @@ fn task(state: &State, task: &Task) -> Option<NetEndpoint> {
     })
 }
 
-/// Under Compose a name leads to a container whatever its health, and two programs may need each
-/// other to become healthy. A readiness probe is the user's own word on who gets connections,
-/// except in a replica group, where no member gets ready without its peers.
+/// Whether DNS resolves to the task even while it is not ready. Under Compose a name resolves to a
+/// container regardless of its health, and two programs may need each other to become healthy. With
+/// a readiness probe, the user has stated explicitly which tasks may get connections. The exception
+/// is a replica group, where no member becomes ready without its peers.
 fn answers_unready(state: &State, task: &Task) -> bool {
     let is_member = || {
         let service = state.service(task.service_id).filter(|_| task.one_off.is_none());

@@ -1,7 +1,7 @@
 //! Carries the feed of a node that can't reach the leader, but can reach this manager.
 //!
-//! Such a node has no session, so its tasks are replaced. Clients still come to its published ports
-//! and its proxy, which must lead to the current tasks.
+//! Such a node has no session, so its tasks are replaced. But clients still connect to its
+//! published ports and its proxy, which must forward to the current tasks.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,8 +19,9 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves one [`Method::RelayedNetFeed`] stream until it ends, or another manager leads.
 ///
-/// The stream is closed at once unless the node is down. A node that has a session must not lose
-/// its feed to a clone, or to its own call from the time of an election.
+/// The stream is closed immediately unless the node is down. A node that has a session must not
+/// have its feed taken over by a clone of the node, or by a stale request that it sent during an
+/// election.
 pub(crate) async fn serve(
     (consensus, connector): (&dyn Consensus, &dyn Connector),
     state: Arc<State>,

@@ -17,7 +17,7 @@ pub(super) struct Schedule {
 }
 
 impl Schedule {
-    /// The nodes of which a span has ended since the last look.
+    /// Returns the nodes whose rotation period has ended since the last call.
     pub(super) fn due(
         &mut self,
         now: Timestamp,

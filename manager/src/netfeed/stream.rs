@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::debug;
 
-/// The first frame must come within this.
+/// Timeout for the first frame of a feed.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that accepts no message for this long is considered gone.
@@ -22,19 +22,19 @@ pub(super) const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// within this period are batched.
 const UPDATES_PERIOD_MIN: Duration = Duration::from_millis(4);
 
-/// The time between two updates while changes keep coming. Each update costs its node a transaction
-/// of nftables and a file, however few changes it has.
+/// The time between two updates during a sustained burst of changes. Each update costs its node an
+/// nftables transaction and a file write, however few changes it contains.
 const UPDATES_PERIOD_MAX: Duration = Duration::from_millis(32);
 
 /// The time between two updates is the length of the burst so far divided by this, but between
 /// `UPDATES_PERIOD_MIN` and `UPDATES_PERIOD_MAX`. So a short burst is hardly delayed.
 const PERIODS_PER_BURST: u32 = 16;
 
-/// An update that comes this much later than it could have begins a new burst. Less may be a late
-/// timer on a busy leader.
+/// An update starts a new burst if it is sent at least this long after the earliest allowed time. A
+/// shorter delay may just be a late timer on a busy leader.
 const BURST_GAP_MAX: Duration = Duration::from_millis(10);
 
-/// Bytes of changes at which a message is full, unless a single one has more.
+/// The maximum bytes of changes in one message, unless a single change is larger.
 const MESSAGE_BYTES_FULL: usize = 4 << 20;
 
 /// Why a feed ended early.
@@ -73,7 +73,7 @@ struct Active {
     burst: Option<Burst>,
 }
 
-/// Updates that were each sent as soon as they could be.
+/// A run of updates that were each sent at the earliest allowed time.
 #[derive(Debug, Clone, Copy)]
 struct Burst {
     began_at: Instant,
@@ -154,7 +154,7 @@ impl Active {
     }
 }
 
-/// The messages of an update; one without changes is one message.
+/// Splits an update into messages. An update without changes still yields one message.
 pub(super) fn messages(update: &Update) -> impl Iterator<Item = NetUpdate> + '_ {
     let mut rest = Some(update.changes.as_slice());
     std::iter::from_fn(move || {
@@ -169,7 +169,7 @@ pub(super) fn messages(update: &Update) -> impl Iterator<Item = NetUpdate> + '_ 
     })
 }
 
-/// How many of the changes the next message takes.
+/// Returns how many of the changes fit in the next message.
 fn piece_len(changes: &[Changed]) -> usize {
     let mut bytes = 0;
     let fits = |change: &&Changed| {

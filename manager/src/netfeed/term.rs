@@ -44,10 +44,10 @@ const CHANGES_WAITING_MAX: usize = 20_000;
 /// How often a waiter checks for expired leases.
 const LEASES_PERIOD: Duration = Duration::from_millis(50);
 
-/// For this many nodes, [`FeedTerm::pace`] waits a millisecond.
+/// [`FeedTerm::pace`] waits one millisecond per this many nodes.
 const NODES_PER_MILLISECOND: usize = 25;
 
-/// Time between two looks at whose key is due.
+/// How often the leader checks which nodes are due for key rotation.
 const SCHEDULE_PERIOD: Duration = Duration::from_secs(10);
 
 /// The feeds' state for one term of leadership. It is dropped when the term ends.
@@ -57,9 +57,9 @@ pub(crate) struct FeedTerm {
     inner: Mutex<Inner>,
     lags: Mutex<Lags>,
     pub(super) inbox: Inbox,
-    /// Notified when a node reports whom it suspects.
+    /// Notified when a node reports which peers do not respond to its probes.
     pub(super) has_suspects: Notify,
-    /// Counts up whenever more may be confirmed than before.
+    /// Incremented whenever the confirmed version may have advanced.
     progress: watch::Sender<u64>,
     cancel: CancellationToken,
 }
@@ -67,13 +67,13 @@ pub(crate) struct FeedTerm {
 #[derive(Default)]
 struct Inner {
     catalogue: Catalogue,
-    /// Every change up to this version has been handed out.
+    /// Every change up to this version has been distributed to the feeds.
     handed_out: Version,
     feeds: BTreeMap<NodeId, Feed>,
     followers: BTreeMap<Topic, BTreeSet<NodeId>>,
     opened: u64,
-    /// The tasks in which each node's proxy had open requests at its last report, with the id of
-    /// the feed that has said so. They outlast that feed, because the requests do.
+    /// The tasks to which each node's proxy had open requests at its last report, with the id of
+    /// the feed that reported them. Entries outlive that feed, because the requests do too.
     draining: BTreeMap<NodeId, (u64, BTreeSet<TaskId>)>,
 }
 
@@ -119,7 +119,7 @@ pub(super) struct Update {
     pub(super) changes: Vec<Changed>,
 }
 
-/// A change whose record is still shared.
+/// A change that refers to its shared record instead of copying it.
 pub(super) enum Changed {
     Put(Arc<NetRecord>),
     Remove(NetKey),
@@ -253,7 +253,8 @@ impl Inner {
         }
     }
 
-    /// The nodes that count: those with a live lease and something that could receive updates.
+    /// The nodes whose confirmation is required: those that have a live lease, and either a feed or
+    /// an overlay.
     fn counted<'a>(
         &'a self,
         state: &'a State,
@@ -273,8 +274,8 @@ impl Inner {
 }
 
 impl FeedTerm {
-    /// Starts from the store's content, so a feed may be opened at once. Later changes arrive
-    /// through a watcher that was created earlier.
+    /// Initializes from the store's current content, so a feed can be opened immediately. Later
+    /// changes arrive through a watcher that was created before this call.
     pub(super) fn new(store: Store, leases: Arc<dyn Leases>, cancel: CancellationToken) -> Self {
         let mut inner = Inner::default();
         inner.start_over(&store.view());
@@ -353,7 +354,7 @@ impl FeedTerm {
         }
     }
 
-    /// Opens a node's feed; its former one ends.
+    /// Opens a node's feed, and closes its previous feed.
     pub(super) fn open(&self, node_id: NodeId) -> (u64, Arc<Notify>) {
         let mut inner = self.lock();
         inner.opened += 1;
@@ -428,7 +429,8 @@ impl FeedTerm {
         })
     }
 
-    /// The node has applied a version. False: a newer feed has taken the place of this one.
+    /// Records that the node has applied a version. Returns false if a newer feed has replaced this
+    /// one.
     pub(super) fn applied(&self, node_id: NodeId, id: u64, version: Version) -> bool {
         let mut inner = self.lock();
         // A node can't have applied what it was not sent.
@@ -436,7 +438,8 @@ impl FeedTerm {
         let Some(feed) = inner.feeds.get_mut(&node_id).filter(|feed| feed.id == id) else {
             return false;
         };
-        // Progress wakes work for all nodes, so a repeated version must not count as such.
+        // Signalling progress triggers work for all nodes, so a repeated version must not count as
+        // progress.
         if version > feed.applied {
             feed.applied = version;
             // A new feed reports the open requests before its first version, if there are any.
@@ -449,7 +452,7 @@ impl FeedTerm {
         true
     }
 
-    /// Keeps what a node says about its proxy, if it was told to run one.
+    /// Stores a node's report about its proxy, if the node was told to run a proxy.
     pub(super) fn reported(&self, node_id: NodeId, id: u64, report: ProxyReport) {
         if !self.lock().catalogue.has_proxy(node_id) {
             return;
@@ -478,7 +481,7 @@ impl FeedTerm {
         }
     }
 
-    /// Keeps a node's answer to a poll, if it was told to run a proxy.
+    /// Stores a node's poll response, if the node was told to run a proxy.
     pub(super) fn polled(&self, node_id: NodeId, answer: Option<TrafficPollAnswer>) {
         if self.lock().catalogue.has_proxy(node_id) {
             let state = self.store.view();
@@ -487,7 +490,7 @@ impl FeedTerm {
         }
     }
 
-    /// Notes in which tasks the requests of a node's proxy have yet to end, if the node was told to
+    /// Records the tasks to which a node's proxy still has open requests, if the node was told to
     /// run a proxy.
     pub(super) fn drains(&self, node_id: NodeId, id: u64, tasks: BTreeSet<TaskId>) {
         let mut tasks = draining(&self.store.view(), tasks);
@@ -500,8 +503,9 @@ impl FeedTerm {
         }
     }
 
-    /// The tasks out of rotation that still have requests of some proxy. Ask [`Self::confirmed`]
-    /// first: the answer then covers all tasks that have left rotation up to that version.
+    /// The tasks that are out of rotation but still have open requests from a proxy. Call
+    /// [`Self::confirmed`] first: the result then covers all tasks that have left rotation up to
+    /// that version.
     pub(crate) fn draining(&self) -> BTreeSet<TaskId> {
         let state = self.store.view();
         let is_up = |id: &NodeId| state.node(*id).is_some_and(|node| !node.is_down());
@@ -515,7 +519,7 @@ impl FeedTerm {
             .collect()
     }
 
-    /// Notes whom a node suspects.
+    /// Records which peers do not respond to a node's probes.
     pub(super) fn suspected(&self, node_id: NodeId, id: u64, peers: BTreeSet<NodeId>) {
         let peers = suspects(&self.store.view(), node_id, peers);
         if let Some(feed) = self.lock().feeds.get_mut(&node_id).filter(|feed| feed.id == id) {
@@ -541,13 +545,13 @@ impl FeedTerm {
         Traffic::of(nodes, Instant::now())
     }
 
-    /// Follows whatever may make more confirmed than before.
+    /// Subscribes to the events that may advance the confirmed version.
     pub(crate) fn progress(&self) -> watch::Receiver<u64> {
         self.progress.subscribe()
     }
 
-    /// Waits after a look at all feeds. Each node's acknowledgement calls for such a look, so in a
-    /// large cluster many must share one.
+    /// Pauses after a scan of all feeds. Every acknowledgement from a node triggers such a scan, so
+    /// in a large cluster many acknowledgements must be batched into one scan.
     pub(crate) async fn pace(&self) {
         let millis = self.store.view().nodes_len() / NODES_PER_MILLISECOND;
         if millis > 0 {
@@ -578,7 +582,8 @@ impl FeedTerm {
             .collect()
     }
 
-    /// The nodes with a live lease that still lack what they lacked at a call some seconds ago.
+    /// The nodes with a live lease that still have not applied a version that they were missing at
+    /// a call some seconds ago.
     pub(super) fn stale(&self) -> BTreeSet<NodeId> {
         let state = self.store.view();
         let live = self.leases.live(&state);
@@ -659,7 +664,7 @@ impl FeedTerm {
         state.nodes().map(one).collect()
     }
 
-    /// Every change up to this version has been handed out.
+    /// The version up to which every change has been distributed to the feeds.
     #[cfg(test)]
     pub(super) fn handed_out(&self) -> Version {
         self.lock().handed_out
@@ -676,7 +681,8 @@ impl FeedTerm {
         assert_eq!(self.lock().catalogue, Catalogue::of(state));
     }
 
-    /// Has each node make a new key once in a while, as the cluster's settings say.
+    /// Periodically tells each node to rotate its WireGuard key, as configured in the cluster
+    /// settings.
     pub(crate) async fn rotate_on_schedule(&self, clock: &dyn WallClock) {
         let mut ticks = tokio::time::interval(SCHEDULE_PERIOD);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

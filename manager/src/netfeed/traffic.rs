@@ -1,4 +1,5 @@
-//! What the proxies have counted, as their nodes report it. It lives in the leader's memory only.
+//! The proxies' traffic counters, as their nodes report them. They are kept only in the leader's
+//! memory.
 
 use shoal_model::route::RouteKey;
 use shoal_model::route::proxy::{FailingPaths, ProxyReport, REPORT_PERIOD, TaskCounters};
@@ -7,7 +8,7 @@ use shoal_model::{NodeId, TaskId};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
 
-/// The sums over all proxies, each since its start.
+/// The totals over all proxies. Each proxy counts from its own start.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Traffic {
     pub routes: BTreeMap<RouteKey, RouteTraffic>,
@@ -37,8 +38,8 @@ pub(super) struct NodeTraffic {
 }
 
 impl NodeTraffic {
-    /// A proxy forgets a task that leaves rotation. Its last counts stay here for as long as it
-    /// `exists`.
+    /// A proxy drops the counters of a task that leaves rotation. The task's last counts are kept
+    /// here for as long as `exists` is true for the task.
     pub(super) fn after(
         last: Option<Self>,
         mut report: ProxyReport,
@@ -56,7 +57,7 @@ impl NodeTraffic {
         &self.report.failing_paths
     }
 
-    /// The requests between this report and the `next`, of the routes that have failed some.
+    /// The request counts between this report and `next`, for the routes that had failed requests.
     pub(super) fn failures_until(&self, next: &ProxyReport) -> Vec<(RouteKey, Counts)> {
         let failures = next.routes.iter().filter_map(|(key, counted)| {
             let before = self.report.routes.get(key).copied().unwrap_or_default();
@@ -69,8 +70,8 @@ impl NodeTraffic {
     }
 
     /// The number of a route's requests between the node's last two reports, or zero if the last
-    /// report is old. A node looks once in each period and reports only changes, so silence means
-    /// that no request came.
+    /// report is old. A node checks its counters once per period and reports only changes, so no
+    /// report means no requests.
     fn recent(&self, key: &RouteKey, requests: u64, now: Instant) -> u64 {
         let earlier = self.earlier.as_ref().filter(|_| now < self.at + 2 * REPORT_PERIOD);
         earlier.map_or(0, |earlier| {

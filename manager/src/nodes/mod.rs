@@ -1,8 +1,8 @@
-//! Where the nodes are, for those who ask them something through [`shoal_transport::query::Nodes`].
+//! Resolves node addresses for callers that query nodes through [`shoal_transport::query::Nodes`].
 //!
-//! Address, key and state come from this manager's own copy of the store. That needs no quorum: a
-//! full disk may be the reason why there is none, and the user must still be able to find and free
-//! it.
+//! Address, key and state come from this manager's local copy of the store, which needs no quorum.
+//! A full disk may be the reason that quorum was lost, and the user must still be able to find that
+//! disk and free space on it.
 
 use shoal_model::messages::images::ImagePeer;
 use shoal_model::rpc::{ErrorCode, RpcError};
@@ -12,7 +12,7 @@ use shoal_transport::Expect;
 use shoal_transport::query::{Directory, Location};
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// Gives a node's address in the mesh, if this machine has a way there.
+/// Returns a node's mesh address, if this machine has a route to it.
 pub type MeshAddresses = Box<dyn Fn(NodeId) -> Option<Ipv4Addr> + Send + Sync>;
 
 pub(crate) struct StoreDirectory {
@@ -28,7 +28,8 @@ impl Directory for StoreDirectory {
     }
 }
 
-/// The node as a target for an image. `None` if it is down, or its address is not known.
+/// The node as a destination for an image transfer. `None` if it is down, or its address is not
+/// known.
 pub fn image_target(node: &Node) -> Option<ImagePeer> {
     let addr = bulk_addr(node, false).ok()?;
     Some(ImagePeer { node_id: node.id, addr, origin: false, key: Some(node.public_key_digest) })

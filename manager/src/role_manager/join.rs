@@ -1,4 +1,4 @@
-//! A node with a manager's certificate asks for Raft membership.
+//! Handles the request of a node with a manager certificate to join Raft.
 
 use super::RoleManager;
 use shoal_model::cluster::node::ManagerStatus;
@@ -26,8 +26,8 @@ impl RoleManager {
         stream.reply(&self.raft_join(caller, &request).await).await
     }
 
-    /// Gives `caller` its place in Raft: the id that it keeps until it is demoted. The membership
-    /// follows as soon as the node answers there. Only the leader can; others answer
+    /// Assigns `caller` a Raft id, which it keeps until it is demoted. The node is added as a
+    /// member as soon as it responds to Raft. Only the leader can do this; other managers return
     /// [`ErrorCode::NotLeader`].
     ///
     /// # Errors

@@ -1,12 +1,12 @@
 //! Moves nodes between worker and manager, in an order that never loses quorum.
 //!
-//! Promotion: the requested role is in the node's spec; the node learns it on its session and
-//! renews its certificate; with the new role it asks to join Raft ([`RoleManager::raft_join`]); the
-//! leader makes it a learner, then a voter. Demotion: out of Raft first (a leader hands over
-//! before), then the worker's certificate. Healing: a manager that has lost its log gets a new Raft
-//! id (`rejoin`); its old member is removed, and then the new one is added as in a promotion. Every
-//! pass reads the store and the membership again and does the next step for each node: nothing is
-//! remembered between passes.
+//! Promotion: the requested role is set in the node's spec. The node learns of it through its
+//! session, renews its certificate, and asks to join Raft with the new role
+//! ([`RoleManager::raft_join`]). The leader makes it a learner, then a voter. Demotion: the node is
+//! first removed from Raft (a leader transfers leadership before that), and then gets a worker
+//! certificate. Healing: a manager that has lost its log gets a new Raft id (`rejoin`); its old
+//! member is removed, and then the new one is added as in a promotion. Every pass re-reads the
+//! store and the membership and takes the next step for each node: no state is kept between passes.
 
 mod join;
 mod rejoin;
@@ -43,7 +43,7 @@ fn as_peer(node: &Node, with_key: bool) -> Option<ManagerPeer> {
     Some(ManagerPeer { node_id: node.id, addr: node.manager.as_ref()?.addr, key })
 }
 
-/// Runs on every manager, acts on the leader.
+/// Runs on every manager, but acts only while that manager is the leader.
 #[derive(Clone)]
 pub struct RoleManager {
     context: Context,
@@ -61,7 +61,7 @@ impl std::fmt::Debug for RoleManager {
 enum Step {
     /// Makes the node a voter, or gives a voter its new address or its key.
     Add { raft_id: RaftNodeId, peer: ManagerPeer },
-    /// This manager leads and has to go: another manager must lead first.
+    /// This manager is the leader and must leave Raft, so it transfers leadership first.
     HandOver,
     /// Removes the node from Raft.
     Remove { raft_id: RaftNodeId, node_id: NodeId },
@@ -70,9 +70,10 @@ enum Step {
     Forget { node_id: NodeId, role: NodeRole },
     /// The node has to leave Raft, but the remaining members would have no quorum.
     Wait { node_id: NodeId, reason: String },
-    /// Every node supports this level.
+    /// Raises the feature level to this value, which every node supports.
     Raise(u32),
-    /// Every node has the roots that this step of a rotation asks for.
+    /// Advances a root CA rotation, because every node has the roots that the current step
+    /// requires.
     Rotate(Box<Cluster>),
 }
 
@@ -122,8 +123,8 @@ impl RoleManager {
             Step::Forget { node_id, role } => {
                 let action =
                     StoreAction::SetNodeRole { node_id: *node_id, role: *role, manager: None };
-                // The managers' join token is replaced now, because the demoted node gets no more
-                // entries and so can't learn the new one.
+                // The manager join token is rotated only now, because the demoted node no longer
+                // receives log entries and so can't learn the new token.
                 let token = self.context.store.view().cluster().map(|stored| {
                     let mut cluster = Cluster::clone(stored);
                     cluster.manager_secret.secret = self.context.ids.secret();
@@ -204,8 +205,8 @@ impl Reconciler for RoleLoop {
     }
 }
 
-/// The next steps, computed from the store and the membership alone. One removal at a time: the
-/// next is decided from the membership that it leaves.
+/// Computes the next steps from the store and the membership alone. Plans at most one removal,
+/// because the next removal must be decided from the resulting membership.
 fn steps(state: &State, members: &[Member], own: NodeId) -> Vec<Step> {
     let mut steps: Vec<_> =
         state.nodes_in_raft().filter_map(|node| joining_step(node, members)).collect();
@@ -238,8 +239,8 @@ fn joining_step(node: &Node, members: &[Member]) -> Option<Step> {
 fn leaving_step(state: &State, members: &[Member], own: NodeId) -> Option<Step> {
     let wanted =
         |id: NodeId| state.node(id).is_some_and(|node| node.spec.role == NodeRole::Manager);
-    // A replaced member goes first, because a demotion may be waiting for the quorum that its
-    // successor brings.
+    // A replaced member is removed first, because a demotion may be waiting for that member's
+    // successor to provide a quorum.
     let replaced = members
         .iter()
         .find(|member| state.node(member.node_id).is_some_and(|node| is_replaced(member, node)));

@@ -1,7 +1,7 @@
-//! A manager whose log is damaged or gone asks for a new Raft id.
+//! Handles the request for a new Raft id from a manager whose log is damaged or missing.
 //!
-//! The leader only writes the new id into the node. The role manager's passes then remove the old
-//! member and add the new one, so another leader can go on from any step.
+//! The leader only writes the new id into the node object. The role manager's passes then remove
+//! the old member and add the new one, so a new leader can resume from any step.
 
 use super::RoleManager;
 use shoal_model::cluster::level;
@@ -15,12 +15,13 @@ use shoal_store::consensus::Member;
 use shoal_transport::{RpcStream, StreamError};
 use std::time::Duration;
 
-/// A node gets at most so many new logs within [`REPLACEMENTS_PERIOD`]. A disk that needs more
-/// needs a person.
+/// The maximum number of log replacements per node within [`REPLACEMENTS_PERIOD`]. A disk that
+/// keeps losing the log needs an operator's attention.
 const REPLACEMENTS_MAX: usize = 3;
 const REPLACEMENTS_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 
-/// How long a manager that does not catch up with its new log keeps the next one waiting.
+/// The maximum time for which a manager that is still catching up on its new log blocks another
+/// manager's log replacement.
 const TURN_MAX: Duration = Duration::from_secs(600);
 
 impl RoleManager {
@@ -68,7 +69,7 @@ pub(super) fn replacement(
     if stored.spec.role != NodeRole::Manager {
         return Err(Failure::precondition(format!("node `{name}` is being demoted")));
     }
-    // A leader of 0.1.0 would add the new member, and never remove the old one.
+    // A leader running version 0.1.0 would add the new member, but never remove the old one.
     if state.feature_level() < level::V0_2 {
         return Err(level_refusal(state, "replacing a manager's log", level::V0_2).into());
     }
@@ -81,7 +82,7 @@ pub(super) fn replacement(
         return Err(Failure::precondition(format!("`{other}` gets a new log first")));
     }
     let mut node = Node::clone(stored);
-    // An id that never had a vote is left over from an interrupted join, and says nothing about the
+    // An id that was never a voter is left over from an interrupted join, so it is no sign of a bad
     // disk.
     if votes(stored, members) {
         node.logs_replaced_at.retain(|at| now.since(*at) < REPLACEMENTS_PERIOD);
@@ -95,7 +96,7 @@ pub(super) fn replacement(
     let mut cluster = Cluster::clone(state.cluster().ok_or_else(no_cluster)?);
     cluster.last_raft_id += 1;
     node.manager = Some(ManagerStatus { raft_id: RaftNodeId(cluster.last_raft_id), ..*place });
-    // Of two requests that race, the cluster's version lets only one through.
+    // If two requests race, the version check on the cluster object lets only one succeed.
     Ok(vec![
         StoreAction::Update(Object::Cluster(Box::new(cluster))),
         StoreAction::Update(Object::Node(Box::new(node))),

@@ -1,13 +1,13 @@
-//! The steps of a rotation of the root certificate: all nodes trust the next root, then it signs,
-//! then the former one is dropped. A node that is down holds the rotation at a step from which it
-//! can still return.
+//! The steps of a root certificate rotation: first all nodes trust the new root, then the new root
+//! starts signing, then the old root is dropped. A node that is down pauses the rotation at a step
+//! where that node can still rejoin.
 
 use shoal_model::Cluster;
 use shoal_model::cluster::RootRotation;
 use shoal_rules::IdSource;
 use shoal_store::State;
 
-/// The cluster, if a rotation can take its next step.
+/// Returns the cluster object if its root rotation is ready for the next step.
 pub(super) fn due(state: &State) -> Option<&Cluster> {
     let cluster = state.cluster()?;
     let shuts_out = cluster.former_managers.iter().any(|former| former.is_being_shut_out);
@@ -25,8 +25,8 @@ pub(super) fn due(state: &State) -> Option<&Cluster> {
 pub(super) fn advanced(cluster: &Cluster, ids: &dyn IdSource) -> Cluster {
     let mut cluster = cluster.clone();
     if cluster.root_rotation.is_none() {
-        // The former managers that the rotation shuts out are forgotten only now, when every node
-        // has dropped the old root that they can sign with.
+        // The former managers that this rotation locks out can sign with the old root. So their
+        // records are deleted only now that every node has dropped that root.
         cluster.former_managers.retain(|former| !former.is_being_shut_out);
     }
     if let Some(RootRotation::Announcing(next)) = cluster.root_rotation.take() {

@@ -53,7 +53,7 @@ impl<K: Copy + Ord, T: Send + 'static> Jobs<K, T> {
             match ended {
                 Ok(result) => return (key, result),
                 Err(err) if err.is_panic() => std::panic::resume_unwind(err.into_panic()),
-                // Only a runtime that shuts down cancels a job that is still in the set.
+                // A job that is still in the set is cancelled only when the runtime shuts down.
                 Err(_) => {}
             }
         }

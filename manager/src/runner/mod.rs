@@ -1,10 +1,10 @@
-//! Runs the leader's loops. A loop brings its decisions, and everything that loops have in common
-//! is here.
+//! Runs the leader's control loops. Each loop implements only its decisions; the code that all
+//! loops share is here.
 //!
 //! * [`while_leading`] starts work when this manager becomes the leader, and cancels it when the
 //!   term ends.
-//! * [`run`] drives one [`Reconciler`]. It follows the store, proposes what the loop has planned,
-//!   retries, and has the loop look at everything again every [`FULL_PASS_PERIOD`].
+//! * [`run`] drives one [`Reconciler`]. It watches the store, proposes what the loop has planned,
+//!   retries, and triggers a full pass every [`FULL_PASS_PERIOD`].
 //! * [`Jobs`] holds the slow work of a loop, such as a request to another server, so that no pass
 //!   waits for it.
 

@@ -47,14 +47,14 @@ pub trait Reconciler: Send + 'static {
         false
     }
 
-    /// The user in whose name the last atomic pass writes.
+    /// The user recorded as the author of the last atomic pass's writes.
     fn author(&self) -> Option<Arc<Author>> {
         None
     }
 
-    /// Returns when something outside the store calls for a pass, such as a node's report or the
-    /// end of a job. The view of that pass is taken afterwards, so it holds all that the job has
-    /// written. The wait may be cancelled at any time.
+    /// Returns when an event outside the store requires a pass, such as a node's report or a
+    /// finished job. The pass takes its view of the store afterwards, so the view includes
+    /// everything that the job has written. The wait may be cancelled at any time.
     fn wakeup(&mut self) -> impl Future<Output = ()> + Send {
         std::future::pending()
     }
@@ -100,7 +100,7 @@ async fn follow<R: Reconciler>(context: &Context, reconciler: &mut R) {
         let state = view::<R>(context);
         let elapsed = started.elapsed() + context.clock.skipped().saturating_sub(skipped);
         let wall = context.clock.now();
-        // A jump of the wall clock calls for a full pass, because the loop's alarms were computed
+        // A jump of the wall clock requires a full pass, because the loop's timers were computed
         // from the old time.
         is_full |= clock.look(wall, elapsed).is_some();
         let now = Moment::read(&mut clock, wall, elapsed);
@@ -176,7 +176,7 @@ async fn settle(context: &Context) -> bool {
     }
 }
 
-/// What the store has reported since the last pass.
+/// A summary of the store's changes since the last pass.
 #[derive(Default)]
 struct News {
     /// The number of changes that the loop has noted.

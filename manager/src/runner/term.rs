@@ -40,8 +40,8 @@ pub(crate) async fn while_leading(
     }
 }
 
-/// Holds back work that changes something outside of the cluster, until this manager is known to be
-/// no clone. See [`Context::is_reached`].
+/// Delays work with side effects outside the cluster until this manager is known not to be a clone.
+/// See [`Context::is_reached`].
 pub(crate) fn once_reached(
     context: &Context,
     work: BoxFuture<'static, ()>,

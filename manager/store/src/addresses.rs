@@ -25,8 +25,8 @@ impl State {
         self.network_by_name(INGRESS_NETWORK).or_else(renamed)
     }
 
-    /// The services that name a network or have a virtual IP in it, those that are being removed
-    /// too.
+    /// The services that refer to a network or have a virtual IP in it, including services that are
+    /// being removed.
     pub fn services_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<Service>> {
         self.indexes
             .services_by_network
@@ -34,7 +34,8 @@ impl State {
             .filter_map(|(_, id)| self.service(*id))
     }
 
-    /// The services that publish a port, on every node or on those of their tasks.
+    /// The services that publish a port, either on every node or only on the nodes that run their
+    /// tasks.
     pub fn port_publishers(
         &self,
         protocol: Protocol,
@@ -104,7 +105,8 @@ impl State {
         (key.0 == network && block.contains(&address)).then_some((block, *node))
     }
 
-    /// The task or container that has an address. Of a task and its successor, it is either.
+    /// The task or container that has an address. If a task and its successor share the address,
+    /// either may be returned.
     pub fn endpoint_at(&self, network: NetworkId, address: Ipv4Addr) -> Option<EndpointId> {
         self.indexes.endpoints.get(&(network, address))?.first().copied()
     }
@@ -138,7 +140,7 @@ impl State {
             .map(|((_, address), service)| (*address, *service))
     }
 
-    /// The virtual IPs of a network as stretches (first, last) that don't touch, lowest first.
+    /// The virtual IPs of a network as non-adjacent ranges (first, last), lowest first.
     pub fn vip_stretches(&self, network: NetworkId) -> impl Iterator<Item = (u32, u32)> {
         self.indexes.vip_stretches.of(network)
     }
@@ -148,8 +150,8 @@ impl State {
         self.indexes.mesh.get(&address).copied()
     }
 
-    /// The networks that a task must have an address in; `None`: the built-in network of published
-    /// ports is needed and not there yet.
+    /// The networks in which a task needs an address. Returns `None` if the task needs the built-in
+    /// ingress network and that network does not exist yet.
     pub fn networks_of(&self, task: &Task) -> Option<Vec<NetworkAttachment>> {
         if !task.needs_network() {
             return Some(Vec::new());
@@ -183,14 +185,14 @@ impl State {
         (self.lacks_ipv6(task) && !self.is_published_beside(task)).then_some(ingress.id)
     }
 
-    /// Whether a task's published ports would have no IPv6 in its own networks.
+    /// Whether a task publishes ports on every node but has no IPv6 in its own networks.
     fn is_published_beside(&self, task: &Task) -> bool {
         let ingress = |port: &PortConfig| port.mode == PublishMode::Ingress;
         task.ports.iter().any(ingress) && self.lacks_ipv6(task)
     }
 
-    /// Whether a task has no IPv6 in its own networks. One that is in internal networks only has to
-    /// do without: an address in another network would give it outbound access.
+    /// Whether a task has no IPv6 in its own networks. A task that is only in internal networks
+    /// must do without IPv6, because an address in another network would give it outbound access.
     fn lacks_ipv6(&self, task: &Task) -> bool {
         let networks = || {
             let own = task.spec.networks.iter();

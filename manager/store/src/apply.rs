@@ -7,14 +7,15 @@ use shoal_model::store::command::{Command, Object, ObjectKey, Outcome, Rejection
 use shoal_model::{Node, Version};
 
 impl State {
-    /// Applies one command. On a rejection only [`State::version`] moves.
+    /// Applies one command. If the command is rejected, only [`State::version`] changes.
     pub fn apply(&mut self, index: u64, command: &Command) -> (Outcome, Vec<Change>) {
         let mut changes = Vec::new();
         let outcome = self.apply_beside(index, command, &mut changes);
         (outcome, changes)
     }
 
-    /// As [`State::apply`], for one of many commands whose changes are kept together.
+    /// Like [`State::apply`], but appends to `changes`, which collects the changes of several
+    /// commands.
     pub(crate) fn apply_beside(
         &mut self,
         index: u64,

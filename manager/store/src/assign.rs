@@ -1,4 +1,5 @@
-//! Binding a task to a node, checked against the state at the time of the entry, not of the plan.
+//! Assigns a task to a node. The assignment is checked against the state when the entry is applied,
+//! not when it was planned.
 
 use super::fit::{check_fit, named_resources};
 use super::networks::check_endpoints;
@@ -19,7 +20,7 @@ use shoal_model::{
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Message of a task that has got its node.
+/// The status message of a task that has been assigned to a node.
 const ASSIGNED_MESSAGE: &str = "scheduler assigned task to node";
 
 impl Transaction<'_> {
@@ -106,8 +107,8 @@ impl Transaction<'_> {
             let has_level = self.state.feature_level() >= level::V0_3;
             let epoch = existing.map(|volume| volume.epoch).filter(|epoch| has_level && *epoch > 1);
             let (id, must_exist) = match existing {
-                // A node can make a shared volume again from a mount that describes it. A bare name
-                // would give an empty one.
+                // A node can recreate a shared volume from a mount that describes it. A mount with
+                // only the name would create an empty volume.
                 Some(volume) if volume.is_shared() => {
                     let mount = task.spec.mount_of(name);
                     (

@@ -16,7 +16,7 @@ pub const NODE_SPEC_BYTES_MAX: usize = 256 << 10;
 /// Maximum bytes of a message or error text in a status; longer ones are cut.
 pub const STATUS_TEXT_BYTES_MAX: usize = 4 << 10;
 
-/// Encoded size of a service spec, or why it has none.
+/// Returns the encoded size of a service spec.
 ///
 /// # Errors
 /// The spec is over [`codec::VALUE_BYTES_MAX`].
@@ -24,7 +24,7 @@ pub fn service_spec_bytes(spec: &ServiceSpec) -> Result<usize, CodecError> {
     codec::encode(spec).map(|bytes| bytes.len())
 }
 
-/// Encoded size of a node spec, or why it has none.
+/// Returns the encoded size of a node spec.
 ///
 /// # Errors
 /// The spec is over [`codec::VALUE_BYTES_MAX`].

@@ -1,8 +1,8 @@
 //! The interface between manager logic and Raft: propose facts, wait for linearizable reads, follow
 //! leadership, change members.
 //!
-//! `shoal_raft::RaftHandle` is the real implementation. Nothing here knows which Raft library
-//! stands behind it, and nothing here asks the machine for the time: the clock is injected.
+//! `shoal_raft::RaftHandle` is the real implementation. This module does not depend on a particular
+//! Raft library, and never reads the system clock: the clock is injected.
 
 use async_trait::async_trait;
 use shoal_model::cluster::node::KeyDigest;
@@ -18,8 +18,8 @@ pub trait WallClock: Send + Sync + 'static {
     /// The time now.
     fn now(&self) -> Timestamp;
 
-    /// The time that is known to have passed while the monotonic clock stood still. Only a
-    /// simulation can know of any.
+    /// The time that is known to have passed while the monotonic clock was stopped. Always zero
+    /// outside a simulation.
     fn skipped(&self) -> std::time::Duration {
         std::time::Duration::ZERO
     }
@@ -30,7 +30,7 @@ pub trait WallClock: Send + Sync + 'static {
 pub enum Leadership {
     /// This manager leads, and its store holds everything committed before its term.
     Leader {
-        /// The Raft term, which fences everything started in it.
+        /// The Raft term. It serves as the fencing token for all work started during the term.
         term: u64,
     },
     /// Another manager leads, or no leader is known.
@@ -38,10 +38,9 @@ pub enum Leadership {
         /// The leader, if one is known.
         leader: Option<ManagerPeer>,
     },
-    /// This manager has left its role for good: it was shut down, removed, or met an error it can't
-    /// go on from.
+    /// This manager has stopped permanently: it was shut down, was removed, or hit a fatal error.
     Stopped {
-        /// Why, in words for the user.
+        /// A user-facing explanation.
         reason: String,
     },
 }
@@ -67,8 +66,8 @@ pub struct Member {
     pub voter: bool,
     /// Whether this manager considers the member the leader.
     pub leader: bool,
-    /// Responds to the leader. Only the leader has this information; other managers report only on
-    /// themselves and the leader.
+    /// Whether the member responds to the leader. Only the leader knows this for all members; other
+    /// managers report only on themselves and the leader.
     pub reachable: bool,
 }
 
@@ -78,7 +77,7 @@ pub enum ProposeError {
     /// The entry was committed, and every manager refused it in the same way.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// Another manager leads; ask it. Nothing was written.
+    /// Another manager is the leader; retry there. Nothing was written.
     #[error("this manager is not the leader{}", leader_text(.leader))]
     NotLeader {
         /// The leader, if one is known.
@@ -89,13 +88,14 @@ pub enum ProposeError {
     NoQuorum {
         /// Which managers answer and which do not.
         reason: String,
-        /// Some are known not to answer. If not, a moment may be all it takes.
+        /// Whether some managers are known to be unreachable. If false, a retry may succeed in a
+        /// moment.
         is_lasting: bool,
     },
-    /// The entry is larger than the log takes. Nothing was written.
+    /// The entry exceeds the log's size limit. Nothing was written.
     #[error("the change is {bytes} bytes; the limit per entry is {bytes_max}")]
     TooLarge { bytes: usize, bytes_max: usize },
-    /// More actions than one entry takes. Nothing was written.
+    /// The entry exceeds the limit on the number of actions. Nothing was written.
     #[error("the change has {actions} actions; the limit per entry is {actions_max}")]
     TooManyActions { actions: usize, actions_max: usize },
     /// The entry needs a store feature level that the cluster has not reached. Nothing was written.
@@ -115,8 +115,8 @@ pub enum ProposeError {
         /// Why it stopped.
         reason: String,
     },
-    /// The entry went out, and whether it will be committed can't be known here: read before trying
-    /// again.
+    /// The entry was sent, but this manager can't tell whether it will be committed. Read the state
+    /// before retrying.
     #[error("the outcome of the change is unknown: {reason}")]
     Unknown {
         /// What interrupted the proposal.
@@ -125,8 +125,8 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// The same call may succeed later, or on another manager. [`Self::Unknown`] is not among them:
-    /// it may have succeeded already.
+    /// Whether the same call may succeed later, or on another manager. False for [`Self::Unknown`],
+    /// because that call may have succeeded already.
     pub const fn is_retryable(&self) -> bool {
         match self {
             Self::NotLeader { .. } | Self::NoQuorum { .. } => true,
@@ -151,8 +151,8 @@ fn leader_text(leader: &Option<ManagerPeer>) -> String {
 /// Agreement between managers.
 #[async_trait]
 pub trait Consensus: Send + Sync + 'static {
-    /// Commits `actions` as one entry, timestamped with the injected wall clock, and answers once
-    /// it is applied here.
+    /// Commits `actions` as one entry, timestamped with the injected wall clock, and returns once
+    /// the entry is applied on this manager.
     ///
     /// # Errors
     /// See [`ProposeError`]; all but [`ProposeError::Unknown`] mean that nothing changed.
@@ -179,30 +179,31 @@ pub trait Consensus: Send + Sync + 'static {
     /// Watches the leadership. The first value is available at once.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
-    /// How long ago this manager last took a heartbeat or entries from a leader. `None` if it never
-    /// has.
+    /// The time since this manager last received a heartbeat or entries from a leader. `None` if it
+    /// never has.
     fn leader_silence(&self) -> Option<std::time::Duration> {
         None
     }
 
-    /// How long ago a leader last reported no more committed entries than this manager has applied
-    /// by now. `None` if no such report is remembered.
+    /// How stale this manager's store may be: the time since the last leader message whose commit
+    /// index this manager has applied by now. `None` if no such message is remembered.
     fn staleness(&self) -> Option<std::time::Duration> {
         None
     }
 
-    /// How long ago this leader sent the newest message that a majority has answered. No other
-    /// manager was elected before then. `None` if it does not lead, or has had no such answer.
+    /// The time since this leader sent the newest message that a majority has acknowledged. No
+    /// other manager was elected before that message was sent. `None` if this manager is not the
+    /// leader, or has no such acknowledgement yet.
     fn majority_silence(&self) -> Option<std::time::Duration> {
         self.leadership().borrow().is_leader().then_some(std::time::Duration::ZERO)
     }
 
-    /// Makes a node a member: first it catches up without a vote, then it votes. A member that is
-    /// known with another address or key gets the new one.
+    /// Adds a node as a member: it first catches up as a learner, and then becomes a voter. If the
+    /// member already exists with a different address or key, those are updated.
     ///
     /// # Errors
-    /// [`ProposeError::Membership`] when it can't be reached or an id is used by another node; the
-    /// rest as `propose`.
+    /// [`ProposeError::Membership`] if the node can't be reached or another node uses the id. Other
+    /// errors are as for `propose`.
     async fn add_member(&self, raft_id: RaftNodeId, peer: ManagerPeer) -> Result<(), ProposeError>;
 
     /// Takes a member out. Refused when the remaining members would have no quorum of reachable
@@ -215,8 +216,8 @@ pub trait Consensus: Send + Sync + 'static {
     /// All members, in order of their Raft ids.
     fn members(&self) -> Vec<Member>;
 
-    /// Hands leadership to `to`, or to the member that is furthest along, and waits until this
-    /// manager leads no more.
+    /// Transfers leadership to `to`, or else to the most up-to-date member, and waits until this
+    /// manager is no longer the leader.
     ///
     /// # Errors
     /// [`ProposeError::Membership`] when there is no successor; [`ProposeError::NotLeader`].

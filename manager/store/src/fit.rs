@@ -1,6 +1,6 @@
-//! The rules of placement, checked against the store. Every filter of the scheduler has its
-//! counterpart here, except membership of the mesh: a node never loses that, so no plan can be
-//! stale about it.
+//! The placement rules, checked against the store. Every scheduler filter has a counterpart here,
+//! except the filter for mesh membership: a node never leaves the mesh, so a stale plan can't be
+//! wrong about that.
 
 use super::state::State;
 use super::tasks::{holds_node, host_ports, slot_of};
@@ -64,7 +64,7 @@ pub fn predecessor<'a>(state: &'a State, task: &'a Task) -> Option<&'a Task> {
     state.tasks_beside(task).find(|old| stays(old))
 }
 
-/// The node of the newest task that was assigned in the place of `task` before it.
+/// The node of the most recent earlier task that was assigned in the same slot as `task`.
 pub fn last_node(state: &State, task: &Task) -> Option<NodeId> {
     let assigned = state.tasks_beside(task).filter(|task| task.status.state >= TaskState::Assigned);
     assigned
@@ -102,8 +102,8 @@ pub fn check_fit(
     check_homes(state, task, node_id)
 }
 
-/// Checks the rules of `--near` and `--apart`. They never keep a task from the one node on which it
-/// can run.
+/// Checks the affinity and anti-affinity rules (`--near` and `--apart`). They never exclude the
+/// only node on which a task can run.
 pub fn check_affinities(
     state: &State,
     task: &Task,
@@ -128,8 +128,9 @@ pub fn check_affinities(
     rules.try_for_each(|rule| check_relation(state, rule, node, without))
 }
 
-/// Whether tasks that are near `service` run in the place of `node`, and depend on `task` coming
-/// there. An older task of the service is of no use to them, because the update replaces that too.
+/// Whether tasks with an affinity to `service` run in the affinity domain of `node`, and depend on
+/// `task` being placed there. An older task of `service` does not satisfy their affinity, because
+/// the update replaces that task too.
 pub fn is_followed(state: &State, service: &Service, task: &Task, node: &Node) -> bool {
     let is_peer = |it: &Task| it.slot != task.slot && it.spec_version == task.spec_version;
     state.relations_to(service, AffinityKind::Near).iter().any(|relation| {
@@ -138,8 +139,8 @@ pub fn is_followed(state: &State, service: &Service, task: &Task, node: &Node) -
     })
 }
 
-/// Whether a task of the service that `counts` stays in the place of `node`, as the relation sees
-/// places.
+/// Whether the service has a task that passes the `counts` filter and will stay in the affinity
+/// domain of `node`. The relation defines the domain: a node, or a label value.
 fn has_task(
     state: &State,
     service_id: ServiceId,
@@ -189,7 +190,8 @@ pub fn check_space(
     check_paths(state, &task.service_name, &task.spec, task.slot, node)
 }
 
-/// Checks that the node has the sources of the binds of this slot, and their data.
+/// Checks that the source paths of this slot's bind mounts exist on the node, and that their data
+/// is not on another node.
 pub fn check_paths(
     state: &State,
     service: &str,
@@ -208,8 +210,8 @@ pub fn check_paths(
     Ok(())
 }
 
-/// A node that is short of disk takes only the tasks whose data it has, or whose predecessor it
-/// ran.
+/// A node that is low on disk space accepts a task only if it has the task's data, or ran the
+/// task's predecessor.
 fn check_disk(state: &State, task: &Task, node: &Node) -> Result<(), Misfit> {
     let Some(shortage) = node.disk_shortage() else { return Ok(()) };
     let is_here = |name| state.volume_by_name(node.id, name).is_some();
@@ -261,8 +263,8 @@ fn check_generic_resources(
     Ok(())
 }
 
-/// The named units that a task gets on a node where it fits: those that it names, and the first
-/// that no other task holds.
+/// The named resource units that a task gets on a node where it fits: the units that it requests by
+/// name, and then the first units that no other task uses.
 pub(crate) fn named_resources(state: &State, task: &Task, node: &Node) -> Vec<(String, String)> {
     let named = task.spec.generic_resources.keys().filter_map(|key| key.split_once('='));
     let named: Vec<_> = named.map(|(kind, name)| (kind.to_owned(), name.to_owned())).collect();
@@ -290,7 +292,7 @@ fn check_ports(
         let declared = state
             .port_holder(node_id, protocol, port)
             .filter(|&id| without.is_none_or(|gone| gone.id != id));
-        // A port that the node picked is only in the status of its task.
+        // A port that the node chose dynamically is recorded only in the task's status.
         let has_picked = |other: &&Task| {
             let mut ports = other.status.ports.iter().filter(|port| port.mode == PublishMode::Host);
             ports.any(|other| (other.protocol, other.published) == (protocol, port))
@@ -304,8 +306,8 @@ fn check_ports(
     Ok(())
 }
 
-/// A slot runs only where its volumes are. Slot 0 is a global service's: there each node has its
-/// own.
+/// Checks that the slot's volumes are on this node. Slot 0 belongs to a global service, which has
+/// separate volumes on each node.
 fn check_homes(state: &State, task: &Task, node_id: NodeId) -> Result<(), Misfit> {
     if task.slot == 0 {
         return Ok(());

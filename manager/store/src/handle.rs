@@ -1,4 +1,5 @@
-//! The newest state, shared: views for readers, a bounded queue of changes for watchers.
+//! The shared handle to the newest state: views for readers, and a bounded queue of changes for
+//! watchers.
 
 use super::change::Change;
 use super::removals::{Removals, Subject};
@@ -19,7 +20,7 @@ pub const WATCH_BATCHES_MAX: usize = 1_024;
 pub struct ChangeBatch {
     /// Index of the entry.
     pub version: Version,
-    /// When the leader proposed its last command.
+    /// When the leader proposed the entry's last command.
     pub time: Timestamp,
     /// The changes of each command, in order. An object that several commands changed appears
     /// several times.
@@ -80,8 +81,8 @@ impl Store {
         Arc::clone(&self.newest())
     }
 
-    /// Whether a node or service that has the version `stored` had the same spec at the version
-    /// that a user has `read`.
+    /// Whether a node or service, now at version `stored`, had the same spec at the version `read`
+    /// that the user last saw.
     pub fn same_spec(&self, key: ObjectKey, read: Version, stored: Version) -> bool {
         self.specs().same_spec(key, read, stored)
     }
@@ -92,8 +93,8 @@ impl Store {
         self.removals().after(position)
     }
 
-    /// Follows changes from now on. Take a [`Store::view`] after this call: together they miss
-    /// nothing.
+    /// Watches changes from now on. Take a [`Store::view`] after this call, so that no change is
+    /// missed between the view and the watcher.
     pub fn watch(&self) -> Watcher {
         Watcher { receiver: self.shared.watchers.subscribe() }
     }
@@ -107,8 +108,9 @@ impl Store {
         outcome
     }
 
-    /// Begins to apply entries in a row. Readers see none of them before [`Batch::publish`], and
-    /// then all: replies to their proposers must wait until then.
+    /// Starts applying a batch of consecutive entries. Readers see none of them before
+    /// [`Batch::publish`], and all of them afterwards, so replies to their proposers must wait
+    /// until then.
     pub fn batch(&self) -> Batch<'_> {
         let writer = self.lock();
         Batch {
@@ -157,7 +159,8 @@ impl Store {
     }
 }
 
-/// Entries that are being applied; dropped without [`Batch::publish`] they never were.
+/// Entries that are being applied. Dropping the batch without calling [`Batch::publish`] discards
+/// their effects.
 pub struct Batch<'a> {
     store: &'a Store,
     state: State,
@@ -202,7 +205,7 @@ impl Batch<'_> {
     }
 }
 
-/// A place in the queue of changes.
+/// A cursor into the queue of changes.
 #[derive(Debug)]
 pub struct Watcher {
     receiver: broadcast::Receiver<WatchItem>,

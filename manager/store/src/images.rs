@@ -1,4 +1,4 @@
-//! The images that services name, indexed so that a question about one image does not read all
+//! The images that services refer to, indexed so that a query about one image does not scan all
 //! services.
 
 use super::indexes::{ImageKey, Indexes};
@@ -51,7 +51,8 @@ pub(crate) fn is_indexed_alike(one: &Service, other: &Service) -> bool {
 }
 
 impl State {
-    /// The digests that services name, in order. One with several names comes once for each.
+    /// The digests that services pin, in order. A digest with several image names appears once per
+    /// name.
     pub fn pinned_digests(&self) -> impl Iterator<Item = &Digest> {
         self.indexes.images.keys().filter_map(|(digest, _)| digest.as_ref())
     }
@@ -63,7 +64,7 @@ impl State {
         alike.filter_map(|(key, _)| self.image(key))
     }
 
-    /// The image that services name exactly like this.
+    /// The image that services refer to by exactly this name.
     pub fn image_named(&self, name: &Reference) -> Option<ServiceImage> {
         self.image(&key_of(name))
     }

@@ -31,7 +31,7 @@ pub(crate) enum GroupKey {
     },
 }
 
-/// The total usage of the tasks that hold a node.
+/// The total resource usage of the tasks that occupy a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct NodeUsage {
     pub tasks: u64,
@@ -74,11 +74,11 @@ fn saturate(value: i128) -> i64 {
     i64::try_from(value).unwrap_or(if value < 0 { i64::MIN } else { i64::MAX })
 }
 
-/// All indexes but those of names. Equal to [`Indexes::default`] fed with every object, which an
-/// invariant checks.
+/// All indexes except the name indexes. An invariant checks that this equals [`Indexes::default`]
+/// with every object added.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Indexes {
-    /// All tasks but the one-off ones, so that nothing takes those for replicas.
+    /// Excludes one-off tasks, so that they are never mistaken for replicas.
     pub(crate) tasks_by_slot: OrdSet<(ServiceId, u64, TaskId)>,
     pub(crate) one_offs: OrdSet<(ServiceId, TaskId)>,
     pub(crate) tasks_by_node: OrdSet<(NodeId, TaskId)>,
@@ -89,7 +89,7 @@ pub(crate) struct Indexes {
     pub(crate) volumes_by_slot: OrdSet<(SlotKey, VolumeId)>,
     /// By [`shoal_model::Volume::guests`].
     pub(crate) volumes_by_guest: OrdSet<(NodeId, VolumeId)>,
-    /// Only the tasks that hold their node.
+    /// Only tasks that are assigned to a node and not known to have ended.
     pub(crate) tasks_by_volume: OrdSet<(VolumeId, TaskId)>,
     /// Services that name a network or have a virtual IP in it.
     pub(crate) services_by_network: OrdSet<(NetworkId, ServiceId)>,
@@ -97,7 +97,7 @@ pub(crate) struct Indexes {
     pub(crate) services_by_stack: OrdSet<(String, ServiceId)>,
     /// Services by their names in lower case, including those that are being removed.
     pub(crate) services_by_dns_name: OrdSet<(String, ServiceId)>,
-    /// The name that an affinity names, and the service that declares it.
+    /// Pairs of an affinity's target name and the service that declares the affinity.
     pub(crate) affinities: OrdSet<(String, ServiceId)>,
     /// Services that are not being removed, by the replica groups that they may be in.
     pub(crate) services_by_group: OrdSet<(GroupKey, ServiceId)>,
@@ -110,7 +110,7 @@ pub(crate) struct Indexes {
     /// Nodes that have had a session, and are not down.
     pub(crate) nodes_present: OrdSet<NodeId>,
     pub(crate) nodes_in_raft: OrdSet<NodeId>,
-    /// The nodes that have stray data, or owe their report about it.
+    /// The nodes that have stray data, or have yet to report whether they do.
     pub(crate) nodes_with_data: OrdSet<NodeId>,
     pub(crate) nodes_by_key: OrdSet<(KeyDigest, NodeId)>,
     /// Host names and the names that users gave, in lower case.
@@ -147,8 +147,8 @@ pub(crate) struct Indexes {
 /// The digest in the name of an image, if there is one, and the full name.
 pub(crate) type ImageKey = (Option<Digest>, String);
 
-/// The routes of Traefik's labels. They are computed when somebody first asks, and whatever changes
-/// one of their inputs replaces this with an empty one.
+/// The routes defined by Traefik labels, computed on first use. Any change to their inputs must
+/// replace this value with an empty one.
 #[derive(Clone, Default)]
 pub(crate) struct LazyTranslation(pub(crate) Arc<OnceLock<Translation>>);
 

@@ -1,9 +1,9 @@
 //! Rules about addresses and ports that several kinds of objects share.
 //!
-//! An address of a network has one owner: a task or a container, within a block that its node has
-//! leased, or a service, outside of all blocks. Planners read a view that may be stale; the final
-//! decision is made here. Only a task that [inherits](inherits_addresses) the addresses of its
-//! predecessor shares them, until that has ended.
+//! Each address in a network has one owner: either a task or container, within a block that its
+//! node has leased, or a service, outside all blocks. Planners read a view that may be stale, so
+//! the final decision is made here. The only shared addresses are those that a task
+//! [inherits](inherits_addresses) from its predecessor, until the predecessor has ended.
 
 use super::state::State;
 use super::tasks::holds_node;
@@ -37,7 +37,7 @@ pub(crate) enum AddressError {
     Leased { address: Ipv4Addr, node: NodeId },
 }
 
-/// The endpoints that a task is assigned with are the ones that it needs.
+/// Checks that a task is assigned exactly the endpoints that it needs.
 pub(crate) fn check_endpoints(
     state: &State,
     task: &Task,
@@ -66,10 +66,11 @@ pub(crate) fn check_endpoints(
     })
 }
 
-/// Whether a task gets the addresses that its slot has had on the same node, because databases
-/// remember the addresses of their peers. A task that writes a volume starts only after the other
-/// tasks of its slot on that node have ended, so it can get them while it waits for that. A service
-/// whose updates share its volumes is no database, and its tasks may overlap.
+/// Whether a task inherits the addresses that its slot had on the same node. This matters because
+/// databases remember the addresses of their peers. A task that writes a volume starts only after
+/// the other tasks of its slot on that node have ended, so it can be given their addresses while it
+/// waits. A service whose old and new tasks share volumes during an update is not a database, and
+/// its tasks may overlap.
 pub fn inherits_addresses(state: &State, task: &Task) -> bool {
     state.feature_level() >= level::V0_4
         && task.slot != 0
@@ -118,8 +119,8 @@ pub(crate) fn check_endpoint(
     }
 }
 
-/// Addresses of a network that no task, container or service gets: its own, its gateway's, the last
-/// one.
+/// Whether an address is never given to a task, container or service: the network address, the
+/// gateway address, or the last address.
 pub fn is_reserved(network: &Network, address: Ipv4Addr) -> bool {
     let subnets = &network.subnets;
     let of_gateway =
@@ -130,8 +131,8 @@ pub fn is_reserved(network: &Network, address: Ipv4Addr) -> bool {
         || of_gateway
 }
 
-/// Whether two services can't both publish these: a port on every node meets any other use of that
-/// port.
+/// Whether two services can't both publish these ports. A port published on every node conflicts
+/// with any other use of that port.
 pub fn clash(ours: &PortConfig, theirs: &PortConfig) -> bool {
     let same_port = ours.published != 0
         && (ours.protocol, ours.published) == (theirs.protocol, theirs.published);

@@ -1,4 +1,4 @@
-//! Rules about the role of a node, and about what only one node may have.
+//! Rules about node roles, and about the host names and keys that must be unique to one node.
 
 use super::fit::check_properties;
 use super::state::State;
@@ -8,14 +8,16 @@ use shoal_model::primitives::id::bits_with_prefix;
 use shoal_model::{Node, NodeDescription, NodeId, NodeRole, Service, Timestamp};
 use std::time::Duration;
 
-/// For this long after its join, a node may be the machine of another node that was reinstalled or
-/// has left.
+/// For this long after it joins, a node may be the same machine as another node that was
+/// reinstalled or has left.
 const NEWCOMER_FOR: Duration = Duration::from_secs(300);
 
-/// Shorter host names, such as `db`, would too often be the beginning of an id by chance.
+/// The minimum length at which a host name is compared with node id prefixes. Shorter names, such
+/// as `db`, would too often match by chance.
 const ID_PREFIX_CHARS_MIN: usize = 4;
 
-/// The role that a node should have at this moment: a manager stays one until it is out of Raft.
+/// The role that a node should have at this moment. A manager remains a manager until it has left
+/// Raft.
 pub fn role_now(node: &Node) -> NodeRole {
     match (node.spec.role, &node.manager) {
         (NodeRole::Manager, _) | (NodeRole::Worker, Some(_)) => NodeRole::Manager,
@@ -23,12 +25,12 @@ pub fn role_now(node: &Node) -> NodeRole {
     }
 }
 
-/// The other node that keeps `node`, whose session comes from `addr`, from taking the host name
-/// `name`.
+/// Returns the other node that prevents `node`, whose session comes from `addr`, from using the
+/// host name `name`.
 ///
-/// A node keeps the name that it has. A node that has just joined may also take the name of one
-/// that is down and was last seen at the same address: that needs a join token and the address, and
-/// a stolen worker has neither.
+/// A node keeps its current name. A node that has just joined may also take the name of a down node
+/// that was last seen at the same address. That requires a join token and the address, and an
+/// attacker who has stolen a worker has neither.
 pub fn name_holder<'a>(
     state: &'a State,
     node: &Node,
@@ -46,8 +48,8 @@ pub fn name_holder<'a>(
     }
     let is_new = node.description.is_none() || now.since(node.meta.created_at) < NEWCOMER_FOR;
     let is_replaced = |other: &Node| is_new && other.is_down() && other.status.addr == addr;
-    // Commands look for a name before the beginning of an id, so such a name would catch what is
-    // meant for that node.
+    // Commands match names before id prefixes, so a name that looks like an id prefix would capture
+    // commands meant for the node with that id.
     let ids = bits_with_prefix(name).filter(|_| name.len() >= ID_PREFIX_CHARS_MIN);
     let ids = ids.map(|bits| NodeId::from_bits(*bits.start())..=NodeId::from_bits(*bits.end()));
     let begun = ids.into_iter().flat_map(|ids| state.nodes_within(ids));
@@ -58,8 +60,8 @@ pub fn name_holder<'a>(
     holders.chain(begun).map(|other| &**other).find(|other| other.id != node.id)
 }
 
-/// The other node that keeps `node` from having the WireGuard key `key`, as its current or its next
-/// one.
+/// Returns the other node that prevents `node` from using the WireGuard key `key` as its current or
+/// next key.
 ///
 /// A node keeps the key that it has in use. It also keeps its next key, unless another node has
 /// that in use.
@@ -91,7 +93,8 @@ pub fn substitute_suffix(node_id: NodeId) -> String {
     format!("-{:.8}", node_id.to_string())
 }
 
-/// Whether `description` ends the node's substitute name, and so bars a service from its data.
+/// Whether `description` replaces the node's substitute host name with its real one, and thereby
+/// cuts a service off from its data.
 pub(crate) fn strands_data(state: &State, node: &Node, description: &NodeDescription) -> bool {
     let substitute = description.hostname.clone() + &substitute_suffix(node.id);
     state.feature_level() >= level::V0_3
@@ -99,8 +102,9 @@ pub(crate) fn strands_data(state: &State, node: &Node, description: &NodeDescrip
         && cut_off_from_its_data(state, node, description).is_some()
 }
 
-/// A service that has data on the node, or on the way there, and that could no longer run there if
-/// the node had this description. `node.hostname != NAME` holds for the substitute of that name.
+/// Returns a service that has data on the node, or data being moved there, and that could no longer
+/// run there if the node had this description. For example, `node.hostname != NAME` is true while
+/// the node has the substitute for that name.
 pub fn cut_off_from_its_data<'a>(
     state: &'a State,
     node: &Node,

@@ -1,8 +1,8 @@
-//! Records the stack of each service, task, network, secret and volume: when it is created, and
-//! once at the upgrade.
+//! Records which stack owns each service, task, network, secret and volume. The owner is recorded
+//! when the object is created, or once during the upgrade for older objects.
 //!
-//! No update changes a record. That is why a check of who may touch an object can't be outdated by
-//! a later write.
+//! Updates never change the recorded stack, so a later write can't invalidate an authorization
+//! check on the object.
 
 use super::change::Entity;
 use super::state::State;
@@ -59,8 +59,8 @@ impl Entity {
 }
 
 impl State {
-    /// Gives an object that is about to be written the record that it has in the store, or else its
-    /// first one.
+    /// Sets the stack of an object that is about to be written: the stack already recorded in the
+    /// store, or else its initial stack.
     pub(crate) fn keep_stack(&self, entity: &mut Entity) {
         if entity.record().is_none() {
             return;
@@ -73,10 +73,12 @@ impl State {
         entity.set_record(record);
     }
 
-    /// Records the stacks of the objects from before feature level 9. They keep their versions, and
-    /// no watcher hears of it, so no task restarts and no client's update becomes stale.
+    /// Records the stacks of objects created before feature level 9. The objects keep their
+    /// versions and watchers are not notified, so no task restarts and no client's update becomes
+    /// stale.
     pub(crate) fn record_all_stacks(&mut self) {
-        // The order of the kinds puts services before the tasks and volumes that follow them.
+        // The kinds are ordered so that services come before the tasks and volumes that derive
+        // their stack from them.
         for mut entity in self.entities() {
             if entity.record() == Some(&RecordedStack::Pending) {
                 entity.set_record(self.first_record(&entity));
@@ -102,10 +104,10 @@ impl State {
         }
     }
 
-    /// The stack of a volume that has no record yet. A volume that was restored, adopted or found
-    /// on a disk has no label. It then follows the volumes of its name. Without any, it joins a
-    /// stack that it is named after, if a service of that stack mounts it, or if it gets a backup
-    /// of a volume of that stack.
+    /// Determines the stack of a volume that has no recorded stack yet. A volume that was restored,
+    /// adopted or found on a disk has no label, and joins the stack of the other volumes with its
+    /// name. If there are none, it joins a stack that it is named after, provided that a service of
+    /// that stack mounts it, or that it is restored from a backup of one of that stack's volumes.
     pub fn stack_for_volume<'a>(&'a self, volume: &'a Volume) -> Option<&'a str> {
         let of_namesake = || {
             let mut named = self.volumes().filter(|other| other.name == volume.name);

@@ -1,4 +1,4 @@
-//! What the store knows about affinities, and about the services whose tasks may be moved.
+//! Queries about affinities, and about the services whose tasks may be rebalanced.
 
 use super::indexes::Indexes;
 use super::state::State;
@@ -8,7 +8,7 @@ use shoal_model::{Service, ServiceId, Task, TaskState};
 use shoal_scheduler::Relation;
 use std::sync::Arc;
 
-/// Whether the service gives the leader a reason to look for tasks to move.
+/// Whether the leader must consider rebalancing the service's tasks.
 fn is_levelled(service: &Service) -> bool {
     service.spec.auto_rebalance
         || service.rebalance.requested_at.is_some()
@@ -44,8 +44,8 @@ impl State {
         !self.indexes.affinities.is_empty()
     }
 
-    /// The affinities that bind the service's tasks: its own, those by which others stay apart
-    /// from it, and a preference for other nodes than those of its replica group.
+    /// The affinities that apply to the service's tasks: its own, other services' anti-affinities
+    /// to it, and a preference to avoid the nodes of its replica group.
     pub fn relations(&self, service: &Service) -> Vec<Relation> {
         let own = service.spec.affinities.iter().map(|affinity| Relation {
             affinity: affinity.clone(),
@@ -67,7 +67,7 @@ impl State {
         own.chain(self.relations_to(service, AffinityKind::Apart)).chain(peers).collect()
     }
 
-    /// The affinities of one kind by which other services name this one.
+    /// The affinities of one kind that other services declare towards this service.
     pub fn relations_to(&self, service: &Service, kind: AffinityKind) -> Vec<Relation> {
         if !self.has_affinities() {
             return Vec::new();
@@ -88,18 +88,20 @@ impl State {
         relations.collect()
     }
 
-    /// The services that are levelled automatically or on request, or that declare a rule.
+    /// The services that are rebalanced automatically or on request, or that declare a required
+    /// affinity.
     pub fn services_levelled(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.indexes.services_levelled.iter().filter_map(|id| self.service(*id))
     }
 
-    /// The services of which a task is being moved.
+    /// The services that have a task being moved.
     pub fn services_moving(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.indexes.services_moving.iter().filter_map(|id| self.service(*id))
     }
 
-    /// The service's move, while its old task is still there to serve. Until then the new task is
-    /// on trial, and does not count as its slot's task. Afterwards it is a task like any other.
+    /// The service's task move, as long as the old task is still there to serve. During that time
+    /// the new task is on trial, and does not count as its slot's task. Afterwards it is an
+    /// ordinary task.
     pub fn move_on_trial(&self, service: &Service) -> Option<Move> {
         let is_present = |old: &Arc<Task>| {
             let node = old.node_id.and_then(|id| self.node(id));

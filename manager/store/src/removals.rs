@@ -1,7 +1,7 @@
 //! The objects that were removed lately, so that a watch can resume.
 //!
-//! Every other change can be found later by the version in its object. This is local knowledge,
-//! which `apply` never reads and a snapshot does not hold.
+//! Every other change can be found later from the version of its object. This list is local to one
+//! manager: `apply` never reads it, and snapshots don't include it.
 
 use super::change::{Change, Entity};
 use shoal_model::control::WatchKind;
@@ -21,7 +21,7 @@ pub struct Subject {
     pub kind: WatchKind,
     /// Set for a service and for a task.
     pub service_id: Option<ServiceId>,
-    /// The name of the object's stack, which decides who may hear of it.
+    /// The name of the object's stack, which determines who may receive its events.
     pub stack: Option<Arc<str>>,
 }
 

@@ -10,13 +10,13 @@ use shoal_model::spec::{Mount, MountKind};
 use shoal_model::{Service, ServiceId, ServiceMode, ServiceSpec, TaskState};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Services whose replicas are taken to be the members of one replicated database.
+/// Services whose replicas are assumed to be the members of one replicated database.
 #[derive(Debug, Clone)]
 pub struct ReplicaGroup<'a> {
     /// Sorted by name, and never empty.
     pub services: Vec<&'a Service>,
-    /// The name that the user has given. `None` if the group was detected, so that its members may
-    /// as well be shards or unrelated databases.
+    /// The name that the user has given the group. `None` if the group was detected automatically,
+    /// in which case its members might be shards or unrelated databases.
     pub declared_name: Option<&'a str>,
 }
 
@@ -56,7 +56,7 @@ fn keys(service: &Service) -> BTreeSet<GroupKey> {
     }
 }
 
-/// The replicas of a service that can be in a group.
+/// The replica count of a service, if the service can be in a group.
 fn replicas(service: &Service) -> Option<u64> {
     match service.spec.mode {
         ServiceMode::Replicated { replicas } if service.spec.job.is_none() => Some(replicas),
@@ -64,7 +64,8 @@ fn replicas(service: &Service) -> Option<u64> {
     }
 }
 
-/// An update to another image must not take a member out of its group before it has stopped.
+/// The current spec and, during an update, the last completed one. An update to another image must
+/// not remove a member from its group before that member has stopped.
 fn running_specs(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
     let earlier = service.unfinished_update().and(service.history.last_completed());
     [&service.spec].into_iter().chain(earlier.map(|version| &*version.spec))
@@ -103,8 +104,8 @@ impl State {
         }
     }
 
-    /// The services that form a group with this one if there are enough of them, sorted by name.
-    /// For a service as the store has it, the list is empty or includes that service.
+    /// The services that would form a group with this one if there are enough of them, sorted by
+    /// name. If `service` is the stored version, the list is either empty or includes it.
     pub fn group_candidates(&self, service: &Service) -> Vec<&Service> {
         let lists = keys(service).into_iter().map(|key| {
             let range = (key.clone(), ServiceId::MIN)..=(key.clone(), ServiceId::MAX);
@@ -134,7 +135,8 @@ impl State {
                 },
             )
         };
-        // A plain name means another volume on each node, unless the tasks are co-located.
+        // A plain name refers to a different volume on each node, so replicas have separate volumes
+        // unless their tasks are co-located.
         written_volumes(&service.spec).any(|(mount, name)| {
             name.contains(".Task.Slot")
                 || (service.spec.together == Together::Off
@@ -161,7 +163,7 @@ fn with_own_volumes<'a>(
 }
 
 impl ReplicaGroup<'_> {
-    /// The number of replicas that its services are to have.
+    /// The desired number of replicas over all services of the group.
     pub fn size(&self) -> u64 {
         self.services.iter().filter_map(|service| replicas(service)).sum()
     }

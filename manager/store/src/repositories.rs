@@ -1,8 +1,8 @@
 //! The credentials of repositories, and who may have them.
 //!
-//! Workers get the credentials of their volumes' repositories. The repository of the cluster's
-//! state holds the key of the CA and all secrets, so it shares neither its location nor its
-//! password with one of those.
+//! Workers receive the credentials of their volumes' repositories. The repository for the cluster
+//! state contains the CA key and all secrets, so it must not share its location or its password
+//! with a volume repository.
 
 use super::state::State;
 use shoal_model::Secret;
@@ -63,7 +63,7 @@ impl State {
         }
     }
 
-    /// The credentials of any repository. They are for a manager alone.
+    /// The credentials of any repository. Only a manager may receive them.
     ///
     /// # Errors
     /// The location or the secret is wrong.
@@ -83,7 +83,7 @@ impl State {
         Ok(credentials)
     }
 
-    /// Whether the cluster's state may go to `own`.
+    /// Checks that the cluster state may be backed up to the repository `own`.
     pub fn check_cluster_repository(&self, own: &Repository) -> Result<(), RepositoryError> {
         self.credentials_of(own)?;
         let declared = self.services().flat_map(|service| service.spec.volumes.values());
@@ -118,7 +118,7 @@ impl State {
         Ok(())
     }
 
-    /// Whether `data` would give a secret that opens repositories another password, or none.
+    /// Whether `data` would change or remove the password in a secret that unlocks repositories.
     pub fn changes_backup_password(&self, secret: &Secret, data: &[u8]) -> bool {
         let password = |data: &[u8]| Credentials::parse(data).ok()?.variables.0.remove(PASSWORD);
         password(&secret.newest.data.0).is_some_and(|old| Some(old) != password(data))

@@ -1,4 +1,5 @@
-//! Routes. They are written in services, or made by Traefik's labels, and found by host and path.
+//! Routes. They are defined in service specs or by Traefik labels, and are looked up by host and
+//! path.
 
 use super::change::{Change, Entity};
 use super::indexes::{Indexes, LazyTranslation};
@@ -20,7 +21,7 @@ pub struct Route<'a> {
     pub spec: &'a RouteSpec,
     /// Traefik's labels made it.
     pub from_labels: bool,
-    /// The router for whose sake the route refuses every request.
+    /// The Traefik router that causes this route to reject every request.
     pub closed_by: Option<&'a LabelRoute>,
 }
 
@@ -51,7 +52,8 @@ fn is_routed(service: &Service) -> bool {
     !service.spec.routes.is_empty() || service.spec.has_traefik_labels()
 }
 
-/// Whether both versions have the same routes, and mean the same to the labels of other services.
+/// Whether both versions have the same routes, and have the same effect on the Traefik labels of
+/// other services.
 pub(crate) fn is_indexed_alike(service: &Service, before: &Service) -> bool {
     let new = &service.spec;
     let old = &before.spec;
@@ -67,10 +69,10 @@ pub(crate) fn has_same_settings(new: &ClusterSpec, old: &ClusterSpec) -> bool {
     new.traefik_labels == old.traefik_labels && new.traefik == old.traefik
 }
 
-/// No other spec has one of the service's routes, and their secrets exist.
+/// Checks that no other spec has any of the service's routes, and that the routes' secrets exist.
 ///
-/// Labels play no part here: how they are read may change with a release, and all managers must
-/// reject the same entries.
+/// Labels are ignored here, because their interpretation may change between releases, and all
+/// managers must reject the same entries.
 pub(crate) fn check(state: &State, service: &Service) -> Result<(), Rejection> {
     for route in service.spec.routes.iter().filter(|_| !service.pending_delete) {
         let holder = state.own_route(&route.key);
@@ -89,7 +91,7 @@ pub(crate) fn check(state: &State, service: &Service) -> Result<(), Rejection> {
 }
 
 impl State {
-    /// Whether Traefik's labels make routes.
+    /// Whether the cluster creates routes from Traefik labels.
     pub fn reads_traefik_labels(&self) -> bool {
         self.traefik_settings().is_some()
     }
@@ -100,7 +102,7 @@ impl State {
         spec.traefik_labels.then_some(&spec.traefik)
     }
 
-    /// Whether the cluster reads this config as a file of Traefik.
+    /// Whether the cluster reads this config as a Traefik configuration file.
     pub fn is_traefik_file(&self, secret: &Secret) -> bool {
         secret.spec.kind == SecretKind::Config
             && self
@@ -108,7 +110,7 @@ impl State {
                 .is_some_and(|found| found.configs.contains(&secret.spec.name))
     }
 
-    /// What Traefik's labels come to. It is empty unless the cluster reads them.
+    /// The routes translated from Traefik labels. Empty unless the cluster reads those labels.
     pub fn translation(&self) -> &Translation {
         self.indexes.translation.0.get_or_init(|| {
             let settings = self.traefik_settings();
@@ -116,8 +118,8 @@ impl State {
         })
     }
 
-    /// What the labels would come to with these settings, and with the `changed` spec in place of
-    /// its service's.
+    /// The translation that would result from these settings, with the `changed` spec replacing its
+    /// service's current spec.
     pub fn translation_with(
         &self,
         settings: &TraefikSettings,
@@ -125,8 +127,8 @@ impl State {
     ) -> Translation {
         let changed = changed.map(|spec| (self.id_for(spec), spec));
         let is_kept = |id: ServiceId| changed.is_none_or(|(other, _)| other != id);
-        // Validation keeps these configs present and readable. Their routers may close paths, so
-        // nothing opens without them.
+        // Validation ensures that these configs exist and can be parsed. Their routers may block
+        // paths, so if one is unusable, no label route is served at all.
         let files = settings.configs.iter().map(|name| {
             let config = self.secret_by_name(SecretKind::Config, name)?;
             Definitions::of_file(name, &config.spec.labels, &config.newest.data.0).ok()
@@ -160,7 +162,7 @@ impl State {
         self.indexes.services_routed.iter().filter_map(|id| Some(&**self.service(*id)?))
     }
 
-    /// Whether the change may have altered what the labels come to, for any of
+    /// Whether the change may have altered the label translation for any of
     /// [`Self::services_routed`].
     pub fn concerns_labels(&self, change: &Change) -> bool {
         let is_input = |entity: &Entity| match entity {
@@ -186,7 +188,7 @@ impl State {
         self.routes_and_closed().filter(|route| route.closed_by.is_none())
     }
 
-    /// As [`Self::routes`], with those that only refuse.
+    /// Like [`Self::routes`], but includes closed routes, which reject every request.
     pub fn routes_and_closed(&self) -> impl Iterator<Item = Route<'_>> {
         let labelled = self.translation().routes.values().filter_map(|made| self.labelled(made));
         self.own_routes().chain(labelled)
@@ -233,7 +235,8 @@ impl State {
         own.filter_map(move |spec| self.own(id, spec)).chain(labelled)
     }
 
-    /// The closed routers of a service, and those of others that close a part of its routes.
+    /// The closed routers of a service, and other services' closed routers that block part of its
+    /// routes.
     pub fn closed_label_routes(&self, id: ServiceId) -> BTreeSet<&LabelRoute> {
         let translation = self.translation();
         let own = translation.reports_of(id).filter(|report| !report.state.is_open());

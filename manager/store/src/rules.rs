@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 /// The rules of one kind. Keys, versions and unique names are checked for every kind.
 pub(crate) trait Rules: Stored {
-    /// Why the object may not replace `before`: a field differs that can never change.
+    /// Returns why the object may not replace `before`, if an immutable field differs.
     fn forbidden_change(&self, _before: &Self) -> Option<&'static str> {
         None
     }
@@ -30,8 +30,8 @@ pub(crate) trait Rules: Stored {
         Ok(())
     }
 
-    /// The objects that are removed in the same entry when this one replaces `before`. Their own
-    /// rules are not asked.
+    /// The objects that are removed in the same entry when this object replaces `before`. Their own
+    /// removal rules are not checked.
     fn ended_by_update(&self, _state: &State, _before: &Self) -> Vec<ObjectKey> {
         Vec::new()
     }

@@ -1,4 +1,5 @@
-//! A state as a sequence of encoded pages, so that neither side ever holds all bytes at once.
+//! Serializes a state as a sequence of encoded pages, so that neither writer nor reader needs all
+//! bytes in memory at once.
 
 use super::change::Entity;
 use super::state::State;
@@ -13,7 +14,7 @@ use std::sync::Arc;
 /// Maximum number of objects on one page.
 pub const PAGE_OBJECTS_MAX: usize = 256;
 
-/// A page that holds this much is closed, so that no page passes the bound of the codec.
+/// A page is closed once it reaches this size, so that no page exceeds the codec's size limit.
 const PAGE_BYTES_TARGET: usize = 1 << 20;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -23,7 +24,7 @@ enum Page {
     End { objects: u64 },
 }
 
-/// Why pages are not a state.
+/// Why the pages could not be imported as a state.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
     /// A page does not decode.
@@ -173,7 +174,7 @@ impl Importer {
     /// The state, once every page has come.
     ///
     /// # Errors
-    /// [`ImportError::Truncated`] when the end page is missing or counts other objects.
+    /// [`ImportError::Truncated`] if the end page is missing or its object count does not match.
     pub fn finish(self) -> Result<State, ImportError> {
         if self.ended == Some(self.objects) {
             return Ok(self.state);

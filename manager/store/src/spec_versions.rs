@@ -1,8 +1,9 @@
 //! Tracks the version at which each node and service got its current spec.
 //!
-//! Every change of status gives an object a new version. A user who writes a spec has lost nothing
-//! by those changes, so the write is accepted. This is local knowledge and `apply` never reads it.
-//! Without it, as after a snapshot, only the newest version is accepted.
+//! Every status change gives an object a new version. Such changes don't conflict with a user's
+//! spec update, so the update is accepted. This information is local to one manager, and `apply`
+//! never reads it. When it is missing, for example after a snapshot, only the newest version is
+//! accepted.
 
 use super::change::{Change, Entity};
 use shoal_model::Version;
@@ -21,8 +22,8 @@ impl SpecVersions {
             }
             (Some(Entity::Service(old)), Some(Entity::Service(new))) => {
                 let same = old.spec == new.spec && old.previous_spec == new.previous_spec;
-                // The user's spec does not overwrite the autoscaler's count, so a change of that is
-                // no conflict.
+                // A user's spec does not overwrite the autoscaler's replica count, so a change to
+                // that count is not a conflict.
                 let scaling = &new.automation.scaling;
                 let is_autoscaled = scaling.is_some() && *scaling != old.automation.scaling;
                 (same || is_autoscaled).then_some(old.meta.version)

@@ -108,8 +108,8 @@ impl State {
         Self::default()
     }
 
-    /// A state of objects that no rule has checked, for trying a decision at its edges. Of two
-    /// objects with one key, the later one counts.
+    /// Builds a state from objects without validating them, for testing edge cases of a decision.
+    /// If two objects have the same key, the later one wins.
     pub fn unchecked(entities: Vec<Entity>) -> Self {
         let mut state = Self::new();
         for entity in entities {
@@ -118,8 +118,9 @@ impl State {
         state
     }
 
-    /// A copy for a decision that needs free memory. The readings are one manager's own, so they
-    /// are in no entry and no snapshot, and `apply` never looks at them.
+    /// Returns a copy with memory readings attached, for decisions that check free memory. The
+    /// readings are local to one manager, so they are in no entry or snapshot, and `apply` never
+    /// reads them.
     #[must_use]
     pub fn with_readings(&self, readings: Arc<Readings>) -> Self {
         Self { readings, ..self.clone() }
@@ -171,7 +172,7 @@ impl State {
         self.indexes.nodes_down.iter().copied()
     }
 
-    /// The nodes that have a place in Raft, by id.
+    /// The nodes that have a Raft id, ordered by node id.
     pub fn nodes_in_raft(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.indexes.nodes_in_raft.iter().filter_map(|id| self.node(*id))
     }
@@ -263,7 +264,7 @@ impl State {
         self.services_at(&self.indexes.services_by_stack, stack.to_owned())
     }
 
-    /// The next number that no version of the stack or of its services has.
+    /// The next version number that neither the stack nor any of its services has used.
     pub fn next_number_in(&self, stack: &shoal_model::stack::Stack) -> u64 {
         let is_shared = self.feature_level() >= shoal_model::cluster::level::V0_3;
         let services = self.services_of_stack(&stack.name).into_iter().filter(|_| is_shared);
@@ -274,7 +275,8 @@ impl State {
         taken.fold(stack.current.number, u64::max).saturating_add(1)
     }
 
-    /// The services of the stacks that are named after this one, as `shop_eu` is after `shop`.
+    /// The services of the stacks whose names extend this stack's name, as `shop_eu` extends
+    /// `shop`.
     pub fn services_of_longer_stacks(&self, stack: &str) -> Vec<&Service> {
         let start = format!("{stack}_");
         let entries = self.indexes.services_by_stack.range((start.clone(), ServiceId::MIN)..);
@@ -282,7 +284,7 @@ impl State {
         entries.filter_map(|(_, id)| self.service(*id)).map(|found| &**found).collect()
     }
 
-    /// The services that have this name in any case, also those that are being removed.
+    /// The services that have this name, ignoring case. Includes services that are being removed.
     pub fn services_by_dns_name(&self, name: &str) -> Vec<&Service> {
         self.services_at(&self.indexes.services_by_dns_name, name.to_ascii_lowercase())
     }
@@ -321,7 +323,7 @@ impl State {
             .filter_map(|(_, _, task)| self.task(*task))
     }
 
-    /// The tasks that name a node, ended ones too.
+    /// The tasks bound to a node, including tasks that have ended.
     pub fn tasks_by_node(&self, id: NodeId) -> impl Iterator<Item = &Arc<Task>> {
         self.indexes
             .tasks_by_node
@@ -329,8 +331,8 @@ impl State {
             .filter_map(|(_, task)| self.task(*task))
     }
 
-    /// The other tasks of the same slot, or of the same global service and node. A one-off task is
-    /// beside none.
+    /// The other tasks of the same slot, or of the same global service and node. Empty for a
+    /// one-off task.
     pub fn tasks_beside<'a>(&'a self, task: &'a Task) -> impl Iterator<Item = &'a Task> {
         let slot = SlotKey { service_id: task.service_id, slot: task.slot };
         let in_slot = (task.slot != 0).then(|| self.tasks_by_slot(slot));
@@ -346,7 +348,7 @@ impl State {
         self.indexes.tasks_unassigned.iter().filter_map(|task| self.task(*task))
     }
 
-    /// The unwanted tasks that run nowhere.
+    /// The tasks that are no longer wanted and are not running on any node.
     pub fn tasks_removable(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.indexes.tasks_removable.iter().filter_map(|task| self.task(*task))
     }
@@ -381,8 +383,8 @@ impl State {
         node.map_or_else(|| id.to_string(), |node| node.display_name())
     }
 
-    /// A node as the place of something: its name in backticks, or "a removed node", whose name
-    /// nobody keeps.
+    /// Formats a node for a message: its name in backticks, or "a removed node", because the names
+    /// of removed nodes are not kept.
     pub fn place(&self, id: NodeId) -> String {
         let node = self.node(id);
         node.map_or_else(|| "a removed node".to_owned(), |it| format!("`{}`", it.display_name()))

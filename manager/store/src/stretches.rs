@@ -5,8 +5,8 @@ use imbl::OrdMap;
 use shoal_model::NetworkId;
 use std::net::Ipv4Addr;
 
-/// The last address of each stretch, by its network and its first address. Stretches never touch,
-/// so the same addresses give the same value in whatever order they came.
+/// The last address of each range, keyed by network and first address. Adjacent ranges are always
+/// merged, so the value does not depend on the order in which addresses were added.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub(crate) struct Stretches(OrdMap<(NetworkId, u32), u32>);
 
@@ -34,7 +34,7 @@ impl Stretches {
         }
     }
 
-    /// The first and the last address of each stretch in a network, lowest first.
+    /// The first and last address of each range in a network, lowest first.
     pub(crate) fn of(&self, network: NetworkId) -> impl Iterator<Item = (u32, u32)> {
         let own = self.0.range((network, u32::MIN)..=(network, u32::MAX));
         own.map(|((_, first), last)| (*first, *last))

@@ -4,8 +4,8 @@ use shoal_model::spec::{Protocol, PublishMode};
 use shoal_model::volume::SlotKey;
 use shoal_model::{Task, TaskState, TaskStatus};
 
-/// The task counts against its node: bound to it, and not known to have ended. A global task that
-/// only waits for its node holds nothing yet.
+/// Whether the task occupies its node: it is assigned to the node, and not known to have ended. A
+/// global task that is still waiting for its node occupies nothing yet.
 pub fn holds_node(task: &Task) -> bool {
     task.node_id.is_some()
         && task.status.state >= TaskState::Assigned
@@ -42,7 +42,7 @@ pub(crate) fn host_ports(task: &Task) -> impl Iterator<Item = (Protocol, u16)> {
 
 /// Whether a report replaces the stored status. The observed state only moves forward; a terminal
 /// state is final, so that freed resources stay free; `remove` is never observed. A report of the
-/// same state brings new details.
+/// same state updates the details.
 pub fn accepts_report(stored: &TaskStatus, report: &TaskStatus) -> bool {
     if report.state == TaskState::Remove {
         return false;

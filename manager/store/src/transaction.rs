@@ -6,15 +6,15 @@ use shoal_model::store::command::{Command, ObjectKey};
 use shoal_model::{Author, Meta, Timestamp, Version};
 use std::sync::Arc;
 
-/// An entry that is being applied. It changes the state in place, so that entries which are applied
-/// in a row copy no more than they touch together.
+/// An entry that is being applied. It changes the state in place, so that consecutive entries copy
+/// each part of the state that they touch only once.
 pub(crate) struct Transaction<'a> {
     pub(crate) state: &'a mut State,
     version: Version,
     pub(crate) time: Timestamp,
     pub(crate) author: Option<Arc<Author>>,
-    /// Every object that was touched, as it was before that; one that was touched again is there
-    /// again.
+    /// The prior value of every touched object. An object that was touched several times appears
+    /// several times.
     touched: Vec<(ObjectKey, Option<Entity>)>,
 }
 
@@ -54,8 +54,8 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// Whether this command has touched the object. Versions can't show that: the commands of an
-    /// entry share one.
+    /// Whether this command has touched the object. Versions can't show that, because all commands
+    /// of an entry share one version.
     pub(crate) fn has_touched(&self, key: ObjectKey) -> bool {
         self.touched.iter().any(|(touched, _)| *touched == key)
     }
@@ -76,9 +76,9 @@ impl<'a> Transaction<'a> {
             .extend(originals.filter(|change| change.before.is_some() || change.after.is_some()));
     }
 
-    /// Restores every object that was touched. All of them are taken out first: a name that went
-    /// from one to another must not be freed by the one that has it now after the one that had it
-    /// has it again.
+    /// Restores every touched object. All of them are deleted before any is restored. Otherwise, if
+    /// a name moved from object A to object B, deleting B could free the name after A has got it
+    /// back.
     pub(crate) fn undo(mut self) {
         let originals = self.originals();
         for (key, _) in &originals {

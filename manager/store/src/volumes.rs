@@ -1,4 +1,4 @@
-//! What the store knows about volumes and their tasks.
+//! Store queries about volumes and their tasks.
 
 use super::change::Entity;
 use super::state::State;
@@ -17,17 +17,18 @@ impl State {
         found.filter_map(|(_, task)| self.task(*task))
     }
 
-    /// A task that holds its node and uses the volume there.
+    /// A task that occupies its node and uses the volume there.
     pub fn volume_user(&self, volume: &Volume) -> Option<&Arc<Task>> {
         self.volume_tasks(volume.id).next()
     }
 
-    /// The tasks that show what the volume's services ask for: the newest of each bound slot if it
-    /// mounts the volume, whether it runs or not, and those of global services.
+    /// The tasks that represent the requirements of the volume's services: the newest task of each
+    /// bound slot if it mounts the volume, whether or not it is running, and the tasks of global
+    /// services.
     pub fn volume_claimants(&self, volume: &Volume) -> Vec<(&Service, &Task)> {
         let newest = volume.bound_slots.iter().filter_map(|slot| {
-            // A task that is wanted is newer than all that are not, even if a clock was set back in
-            // between.
+            // A wanted task ranks as newer than all unwanted ones, even if a clock was set back
+            // between their creation.
             self.tasks_by_slot(*slot).max_by_key(|task| {
                 (task.desired <= TaskState::Running, task.meta.created_at, task.id)
             })
@@ -43,28 +44,30 @@ impl State {
         task.volumes.iter().filter_map(|used| self.volume(used.volume_id))
     }
 
-    /// Whether a volume of the task asks for automatic failover, and so for the task's fence.
+    /// Whether one of the task's volumes has automatic failover, which requires the task to be
+    /// fenced.
     pub fn fails_over(&self, task: &Task) -> bool {
         self.volumes_of(task).any(|volume| volume.failover_within().is_some())
     }
 
-    /// What the service asks for the task on its node, apart from the failover of volumes.
+    /// The service's own partition policy for the task on its node, ignoring volume failover.
     pub fn own_on_partition(&self, service: &Service, task: &Task) -> OnPartition {
         let node = task.node_id.and_then(|id| self.node(id));
         service.spec.on_partition_with(node.map_or(&[][..], |node| node.volume_plugins()))
     }
 
-    /// The node, if the leader hears from it.
+    /// The node, if its status is ready.
     pub fn ready_node(&self, id: NodeId) -> Option<&Node> {
         self.node(id).map(|node| &**node).filter(|node| node.status.state == NodeState::Ready)
     }
 
-    /// The nodes that have data which no record accounts for, or owe their report about it.
+    /// The nodes that have data which no volume record accounts for, or have yet to report whether
+    /// they do.
     pub fn nodes_with_data(&self) -> impl Iterator<Item = &Node> {
         self.indexes.nodes_with_data.iter().filter_map(|id| self.node(*id)).map(|node| &**node)
     }
 
-    /// The volumes that the node holds, or of which it is [a guest](Volume::guests).
+    /// The volumes for which the node is the primary node or [a guest](Volume::guests).
     pub fn volumes_concerning(&self, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {
         self.volumes_by_node(node).chain(self.volumes_visiting(node))
     }
@@ -75,9 +78,9 @@ impl State {
         found.filter_map(|(_, id)| self.volume(*id)).filter(move |volume| volume.node_id != node)
     }
 
-    /// A volume whose primary node is elsewhere, but that has this name on the node: it is being
-    /// moved there, or the node has not retained its former data under another name yet. A new
-    /// volume of that name would be overwritten, or would mount that old data.
+    /// Returns a volume that occupies this name on the node although its primary node is elsewhere.
+    /// Either the volume is being moved there, or the node has not yet renamed its old copy of the
+    /// data. A new volume with that name would be overwritten, or would mount the old data.
     pub fn name_rival(&self, node: NodeId, name: &str) -> Option<&Arc<Volume>> {
         self.volumes_visiting(node).filter(|volume| volume.name == name).find(|volume| {
             volume.status.operation.as_ref().is_some_and(|operation| operation.target == node)
@@ -103,14 +106,14 @@ impl State {
         unsettled.map(|former| former.node_id).find(|id| self.node(*id).is_some())
     }
 
-    /// Changes the volume's primary node, bypassing every rule. This is only for a forecast's copy
-    /// of the store, where no node would take the steps of an operation.
+    /// Changes the volume's primary node, bypassing every rule. Use this only on a forecast's copy
+    /// of the store, where no node exists to carry out an operation's steps.
     pub fn assume_holder(&mut self, volume: &Volume, node_id: NodeId) {
         let moved = Volume { node_id, status: VolumeStatus::default(), ..volume.clone() };
         self.put(Entity::Volume(Arc::new(moved)));
     }
 
-    /// Why the managers can't forget the volume now.
+    /// Why the volume's record can't be removed now.
     pub(crate) fn volume_removal_obstacle(&self, volume: &Volume) -> Option<&'static str> {
         let target =
             volume.status.operation.as_ref().and_then(|operation| self.node(operation.target));
@@ -120,7 +123,7 @@ impl State {
             .map(|_| "a node has not yet retained its old data under another name"))
     }
 
-    /// What needs the secret to open a repository, in words for the user.
+    /// A user-facing description of what needs the secret to open a repository.
     pub fn backup_secret_user(&self, secret: &Secret) -> Option<String> {
         let opens = |repository: &Repository| {
             secret.spec.kind == SecretKind::Secret && repository.secret == secret.spec.name

@@ -1,5 +1,5 @@
-//! Keeps a volume with one writer from getting a second, by whatever way its task came about. A
-//! one-off task is the one writer of all its data, unless its user has said otherwise.
+//! Prevents a single-writer volume from getting a second writer, however that task was created. A
+//! one-off task is the only writer of all its data, unless the user has specified otherwise.
 //!
 //! No volume, spec or task has these settings below feature level 9, so managers of all versions
 //! decide an entry alike.
@@ -10,8 +10,8 @@ use shoal_model::volume::{Protection, declaration};
 use shoal_model::{NodeId, Task, Volume};
 
 impl State {
-    /// A volume or a path of the host with one writer that `task` would write on the node, and the
-    /// task that writes it already. `placed` are assignments that the store does not have yet.
+    /// Returns a single-writer volume or host path that `task` would write on the node, and the
+    /// task that already writes it. `placed` are assignments that are not in the store yet.
     ///
     /// An earlier task of the same slot does not count: its successor is assigned early, and starts
     /// once it has stopped.
@@ -39,8 +39,8 @@ impl State {
             let users = stored.map(|user| &**user).chain(planned.map(|(user, _)| *user));
             let mut rivals =
                 users.filter(|user| user.spec.writes(name) && !is_same_place(user, task));
-            // A service's declaration of `one_writer` counts until the volume has taken it over.
-            // Afterwards only the volume's policy counts, because a command may have turned the
+            // A service's `one_writer` declaration applies until it has been copied to the volume.
+            // Afterwards only the volume's policy applies, because a command may have turned the
             // setting off.
             let is_taken = volumes.iter().any(|volume| volume.declared.one_writer);
             let is_pending = |user: &Task| !is_taken && self.declares_one_writer(user, name);
@@ -102,7 +102,8 @@ fn is_exclusive(task: &Task) -> bool {
     task.one_off.is_some_and(|one_off| !one_off.shares_volumes)
 }
 
-/// The place of a task is its slot, or for a global service its node. A one-off task has none.
+/// Whether two tasks are in the same slot or, for a global service, on the same node. Always false
+/// for a one-off task.
 fn is_same_place(one: &Task, other: &Task) -> bool {
     one.one_off.is_none()
         && other.one_off.is_none()

@@ -18,8 +18,8 @@ const SOCKETS: [&str; 4] = [
     "/var/run/docker.sock",
 ];
 
-/// The places with the keys, the disks and the processes of a node, and with the sockets of
-/// programs that run as root.
+/// The paths that contain a node's keys, disks and processes, and the sockets of programs that run
+/// as root.
 const KEYS: [&str; 14] = [
     "/dev",
     "/etc/shadow",
@@ -37,11 +37,12 @@ const KEYS: [&str; 14] = [
     "/var/run/shoal",
 ];
 
-/// The places with programs that root runs, and with their settings.
+/// The paths that contain programs that root runs, and their configuration.
 const PROGRAMS: [&str; 9] =
     ["/bin", "/boot", "/etc", "/home", "/lib", "/lib64", "/sbin", "/usr", "/var/spool/cron"];
 
-/// What the deployers of some stacks may use, although it is not theirs.
+/// An exception: resources that the deployers of some stacks may use, although those stacks don't
+/// own them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allowance {
     pub id: AllowanceId,
@@ -52,11 +53,12 @@ pub struct Allowance {
     pub allowed: BTreeSet<Allowed>,
 }
 
-/// One thing that a stack may use. Objects are named, so an entry also holds for one that is
-/// created again.
+/// One resource that a stack may use. Objects are identified by name, so an entry still applies to
+/// an object that is recreated.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Allowed {
-    /// Exactly this path of the nodes. A directory below it could be a link to anywhere.
+    /// Exactly this host path. Subdirectories are not included, because one could be a symlink to
+    /// anywhere.
     Bind {
         /// As [`bind_path`] returns it.
         path: String,
@@ -67,19 +69,19 @@ pub enum Allowed {
     Config(String),
     /// The volumes of this name, with whatever driver and options they have.
     Volume(String),
-    /// A service that the stack's routes may ask about their requests.
+    /// A service that the stack's routes may call to authenticate their requests.
     ForwardAuth(String),
     /// A pattern for [`crate::image::stack_images::matches()`].
     Image(String),
     /// Exactly this repository, for the backups of the stack's own volumes.
     Backup {
         location: String,
-        /// A secret that the stack may name for this repository, and can't read.
+        /// A secret that the stack may refer to for this repository, but can't read.
         secret: Option<String>,
     },
 }
 
-/// Why a bind of some path makes a container root on its node.
+/// Why bind-mounting a path gives a container root access to its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WayToRoot {
     Socket,
@@ -88,7 +90,7 @@ pub enum WayToRoot {
 }
 
 impl Allowance {
-    /// Whether the caller has a role in some stack that this could be for.
+    /// Whether the caller has a role in some stack that this exception could apply to.
     pub fn concerns(&self, access: &Access) -> bool {
         let meets = |one: &StackPattern, other: &StackPattern| {
             one.matches(other.as_str().trim_end_matches('*'))
@@ -115,8 +117,8 @@ impl Allowed {
     }
 }
 
-/// Written as the flags of `shoal stack allow`. An admin may paste them into a shell, whoever has
-/// chosen the texts.
+/// Formats the entry as flags of `shoal stack allow`. The output is safe for an admin to paste into
+/// a shell, no matter who chose the values.
 impl fmt::Display for Allowed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (flag, name) = self.subject();
@@ -135,8 +137,8 @@ fn shell_word(text: &str) -> String {
 }
 
 impl WayToRoot {
-    /// How a bind of `path` is known to lead to root. Links and unusual data roots are not known
-    /// here.
+    /// How a bind mount of `path` is known to give root access. Symlinks and non-default data roots
+    /// are not detected.
     pub fn of_bind(path: &Path, read_only: bool) -> Option<Self> {
         let holds = |place: &&str| Path::new(place).starts_with(path);
         let touches = |place: &&str| holds(place) || path.starts_with(place);
@@ -162,8 +164,9 @@ impl fmt::Display for WayToRoot {
     }
 }
 
-/// The source of a bind without repeated slashes, `.` and a final slash. `None` if its text does
-/// not tell which file it is: it is not absolute, or has `..` or a placeholder.
+/// Normalizes a bind source by removing repeated slashes, `.` and a trailing slash. Returns `None`
+/// if the text alone does not identify the file: it is not absolute, or contains `..` or a
+/// placeholder.
 pub fn bind_path(source: &str) -> Option<String> {
     let parts: Vec<_> = source.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let is_plain = source.starts_with('/')

@@ -8,8 +8,8 @@ use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::time::Duration;
 
-/// The SHA-256 of what a client shows. Each way to show something has digests of its own, so that a
-/// certificate, which is public, is worth nothing as a token.
+/// The SHA-256 of the credential that a client presents. Each way of presenting a credential has
+/// its own digests, so that a certificate, which is public, can't be used as a token.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CredentialDigest([u8; 32]);
 
@@ -24,18 +24,19 @@ impl CredentialDigest {
         Self::of("invitation", text.as_bytes())
     }
 
-    /// The digest of the code in a link for a browser.
+    /// The digest of the code in a browser login link.
     pub fn of_link(text: &str) -> Self {
         Self::of("link", text.as_bytes())
     }
 
-    /// For a client's certificate. It proves something only after a handshake in which the client
-    /// has used its key.
+    /// The digest of a client certificate. It authenticates the client only after a handshake in
+    /// which the client has used its private key.
     pub fn of_certificate(der: &[u8]) -> Self {
         Self::of("certificate", der)
     }
 
-    /// The id of the credential with this digest. It is no secret, and shows nothing of the digest.
+    /// The id of the credential with this digest. The id is not secret, and reveals nothing about
+    /// the digest.
     pub fn id(&self) -> CredentialId {
         let Self(hash) = Self::of("id", &self.0);
         CredentialId::from_bits(
@@ -61,23 +62,23 @@ impl fmt::Debug for CredentialDigest {
     }
 }
 
-/// How a credential is shown, and what it is good for.
+/// How a credential is presented, and what it can be used for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CredentialKind {
-    /// Good for nothing but being traded for a certificate, once.
+    /// Can only be exchanged for a certificate, once.
     Invitation,
     /// A person's login on one computer.
     Certificate,
-    /// The one credential of an identity for a machine.
+    /// The only credential of a machine identity.
     Token,
     /// A short-lived token for a browser, or for a login through a provider.
     Session,
-    /// Good for nothing but being traded for a browser's session, once.
+    /// Can only be exchanged for a browser session, once.
     Link,
 }
 
 impl CredentialKind {
-    /// The word in lists and messages.
+    /// The name used in lists and messages.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Invitation => "invitation",
@@ -89,7 +90,7 @@ impl CredentialKind {
     }
 }
 
-/// One proof of an identity. It never changes.
+/// A credential that authenticates an identity. It is immutable.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credential {
     /// [`CredentialDigest::id`].
@@ -100,15 +101,15 @@ pub struct Credential {
     pub digest: CredentialDigest,
     /// When the credential expires. Only a certificate may have no expiry.
     pub expires_at: Option<Timestamp>,
-    /// Who it is, as the provider of the login says.
+    /// The user or job, as the login's provider identifies it.
     pub subject: Option<String>,
-    /// The computer that has the certificate, as its client says.
+    /// The name of the computer that has the certificate, as reported by the client.
     pub device: Option<String>,
     /// The login with which this link, session or invitation was made. This credential ends when
     /// that login does. The parent of an invitation is an admin's login, and so may belong to
     /// another identity.
     pub parent: Option<CredentialId>,
-    /// The invitation for which this certificate was traded.
+    /// The invitation that was exchanged for this certificate.
     pub invitation: Option<CredentialId>,
 }
 

@@ -10,14 +10,14 @@ use std::str::FromStr;
 pub enum Role {
     /// Sees state and logs, but no environment.
     Viewer,
-    /// Changes and enters its stacks, and so has their secrets.
+    /// Can change its stacks and exec into their containers, and so has access to their secrets.
     Deployer,
     /// Is root on every node.
     Admin,
 }
 
 impl Role {
-    /// The word that users write.
+    /// The role's name as users write it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -46,7 +46,7 @@ impl FromStr for Role {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub role: Role,
-    /// Empty for an admin, whose role holds everywhere.
+    /// Empty for an admin, whose role applies to all stacks.
     pub stacks: Vec<StackPattern>,
     /// The host names that the routes of the granted stacks may claim. Only a deployer has any.
     pub hosts: Vec<HostPattern>,
@@ -60,7 +60,7 @@ impl Grant {
         Self { role, stacks, hosts: Vec::new(), ports: Vec::new() }
     }
 
-    /// Whether the grant holds in the stack with this name.
+    /// Whether the grant applies to the stack with this name.
     pub fn covers(&self, stack: &str) -> bool {
         self.role == Role::Admin || self.stacks.iter().any(|pattern| pattern.matches(stack))
     }
@@ -69,12 +69,12 @@ impl Grant {
 /// A change of an identity's grants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantChange {
-    /// A grant with the same role and stacks gets the host names and ports. Without one, the grant
-    /// is added.
+    /// Adds the host names and ports to an existing grant with the same role and stacks. If there
+    /// is no such grant, adds this one.
     Add(Grant),
-    /// Takes something from the grants that have this role and name these stacks. With host names
-    /// or ports, it takes only those. Otherwise it takes the stacks, or without any the whole
-    /// grants.
+    /// Edits the grants that have this role and name these stacks. If host names or ports are
+    /// given, only those are removed. Otherwise the given stacks are removed, or the whole grants
+    /// if no stacks are given.
     Remove {
         /// `None`: grants of any role.
         role: Option<Role>,

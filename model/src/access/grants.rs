@@ -18,7 +18,7 @@ pub struct Grants(Arc<Indexed>);
 struct Indexed {
     list: Vec<Grant>,
     highest_role: Option<Role>,
-    /// The highest role that is granted for each name of a stack, and for each beginning of names.
+    /// The highest role granted for each stack name, and (in the next field) for each name prefix.
     by_name: BTreeMap<String, Role>,
     by_prefix: BTreeMap<String, Role>,
 }

@@ -1,4 +1,4 @@
-//! The people and machines that may log in, and the caller that one of them becomes.
+//! The people and machines that may log in, and the caller that represents them after login.
 
 use super::credential::{CredentialKind, CredentialView};
 use super::grants::Grants;
@@ -18,8 +18,8 @@ pub struct Identity {
     pub name: String,
     pub kind: IdentityKind,
     pub grants: Grants,
-    /// The time from which none of the identity's credentials count. A token's identity always has
-    /// an expiry.
+    /// The time at which all of the identity's credentials become invalid. A token's identity
+    /// always has an expiry.
     pub expires_at: Option<Timestamp>,
 }
 
@@ -33,11 +33,11 @@ impl Identity {
 /// How an identity gets its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdentityKind {
-    /// Trades an invitation for a certificate, on each computer.
+    /// Exchanges an invitation for a certificate, on each computer.
     Person,
     /// Has one token from the start.
     Token,
-    /// Stands for everybody whose token from a provider meets the rule. Each login gets a session.
+    /// Represents everyone whose token from a provider matches the rule. Each login gets a session.
     Oidc(OidcRule),
 }
 
@@ -48,12 +48,12 @@ pub struct IdentityView {
     pub credentials: Vec<CredentialView>,
 }
 
-/// On whose behalf a node asks the managers.
+/// The caller on whose behalf a node sends a request to the managers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Actor {
     /// The store records it as the author of any change.
     pub name: String,
-    /// The leader looks the rights up by this. `None` is root.
+    /// The credential by which the leader looks up the caller's permissions. `None` means root.
     pub credential: Option<CredentialId>,
 }
 
@@ -72,7 +72,8 @@ pub struct Authenticated {
     pub access: Arc<Access>,
     /// The earlier of the credential's and the identity's expiry.
     pub expires_at: Option<Timestamp>,
-    /// Who it is, as the provider of the login says. Many people may share such an identity.
+    /// The user or job, as the login's provider identifies it. Many people may share such an
+    /// identity.
     pub subject: Option<String>,
 }
 

@@ -1,9 +1,9 @@
 //! Who may do what: roles, grants, identities and their credentials. See
 //! docs/reference/identities.md.
 //!
-//! An [`Identity`] has [`Grant`]s, and is proved by a [`Credential`]. A manager looks the
-//! credential up for each request, and makes an [`Access`] of the grants. Every check of rights
-//! asks that.
+//! An [`Identity`] has [`Grant`]s, and is authenticated by a [`Credential`]. For each request, a
+//! manager looks up the credential and builds an [`Access`] from the grants. Every permission check
+//! uses that value.
 
 pub mod allowance;
 mod credential;

@@ -25,25 +25,26 @@ pub struct Provider {
     pub spec: ProviderSpec,
 }
 
-/// What an admin says about a provider.
+/// A provider's settings, as configured by an admin.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProviderSpec {
     pub name: String,
-    /// The URL that its tokens have as `iss`, character by character.
+    /// The URL that must match the `iss` claim of the provider's tokens exactly.
     pub issuer: String,
     /// CAs that are trusted for its TLS, besides those of the system.
     pub authorities_der: Vec<Vec<u8>>,
     pub purpose: Purpose,
 }
 
-/// Whom a provider vouches for. A token of one purpose is never taken for the other.
+/// Whether a provider authenticates people or CI jobs. A token for one purpose is never accepted
+/// for the other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
     People(OauthClient),
     Jobs(CiSystem),
 }
 
-/// The cluster's registration at a provider for people.
+/// The cluster's OAuth client registration at a provider that authenticates people.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OauthClient {
     pub id: String,
@@ -91,7 +92,8 @@ impl Claims {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifiedToken {
     pub provider_id: ProviderId,
-    /// From the digest of the signed part, because one token can have several valid signatures.
+    /// Derived from the digest of the token's signed part, because one token can have several valid
+    /// signatures.
     pub id: SpentTokenId,
     /// No manager accepts the token after this time.
     pub valid_until: Timestamp,

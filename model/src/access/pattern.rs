@@ -8,7 +8,7 @@ use std::fmt;
 use std::str::FromStr;
 
 pub(super) const STACK_PATTERN_BYTES_MAX: usize = 64;
-/// How much of a wrong text an error repeats.
+/// The maximum length of invalid input that an error message quotes.
 const QUOTED_CHARS_MAX: usize = 80;
 
 /// A part of a grant that can't be read.
@@ -33,18 +33,18 @@ pub(super) fn quoted(text: &str) -> String {
     printable(text, QUOTED_CHARS_MAX)
 }
 
-/// The name of a stack, or the beginning of names followed by `*`.
+/// A stack name, or a name prefix followed by `*`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct StackPattern(String);
 
 impl StackPattern {
-    /// Whether the stack with this name is meant.
+    /// Whether the pattern matches the stack with this name.
     pub fn matches(&self, stack: &str) -> bool {
         self.prefix().map_or(self.0 == stack, |prefix| stack.starts_with(prefix))
     }
 
-    /// The beginning of the names that are meant. `None`: the pattern is one name.
+    /// The prefix that the pattern matches. `None` if the pattern is an exact name.
     pub(super) fn prefix(&self) -> Option<&str> {
         self.0.strip_suffix('*')
     }
@@ -78,7 +78,7 @@ impl fmt::Display for StackPattern {
 pub struct HostPattern(Host);
 
 impl HostPattern {
-    /// Whether every name that `host` stands for is meant.
+    /// Whether the pattern matches every name that `host` stands for.
     pub fn covers(&self, host: &Host) -> bool {
         let below = self.0.as_str().strip_prefix('*');
         below.map_or(self.0 == *host, |domain| host.as_str().ends_with(domain))
@@ -113,7 +113,7 @@ pub struct PortRange {
 }
 
 impl PortRange {
-    /// Whether this port is meant.
+    /// Whether the range contains this port.
     pub fn contains(self, protocol: Protocol, port: u16) -> bool {
         self.protocol == protocol && (self.first..=self.last).contains(&port)
     }

@@ -18,10 +18,12 @@ use std::time::Duration;
 /// The TCP port that is opened unless the admin chooses another.
 pub const DEFAULT_PORT: u16 = 7443;
 
-/// The name that Shoal's client asks for in TLS, at whichever address it connects. It is in no DNS.
+/// The TLS server name that Shoal's client requests, whichever address it connects to. It does not
+/// resolve in DNS.
 pub const SERVER_NAME: &str = "access.shoal.invalid";
 
-/// How long a manager that is [asked](CheckAccessPort) waits for its listener to follow the store.
+/// How long a manager that is [asked](CheckAccessPort) about its port waits for its listener to
+/// match the stored settings.
 pub const SETTLE_TIME_MAX: Duration = Duration::from_secs(5);
 
 const TEXT_CHARS_MAX: usize = 512;
@@ -57,7 +59,8 @@ impl PortView {
         Sha256::digest(&self.root_der).into()
     }
 
-    /// Each way to the port as `HOST:PORT`: the name first, and then the addresses of the managers.
+    /// Every `HOST:PORT` at which the port is reachable: the DNS name first, and then the managers'
+    /// addresses.
     pub fn authorities(&self) -> Vec<String> {
         let named = self.name.iter().map(|name| format!("{name}:{}", self.number));
         let addresses = self.managers.iter().flat_map(|manager| &manager.addresses);
@@ -67,8 +70,9 @@ impl PortView {
     /// The `HOST:PORT` for a link or a token that the manager `own` hands out now. `None` while the
     /// port is closed.
     ///
-    /// Without a name it is a manager that is up, if possible one with a public address. Among
-    /// those `own` is preferred, because the leader takes a while to notice the death of another.
+    /// If the port has no DNS name, the host is a manager that is up, preferably one with a public
+    /// address. Among those `own` is preferred, because the leader takes a while to notice that
+    /// another manager has died.
     pub fn way_in(&self, own: Option<NodeId>) -> Option<String> {
         if self.name.is_some() || !self.is_open {
             return self.first_authority();
@@ -80,8 +84,9 @@ impl PortView {
         Some(SocketAddr::new(*best.addresses.first()?, self.number).to_string())
     }
 
-    /// The origin to which a provider sends a browser back. It is registered there, so it does not
-    /// follow the managers' health as [`Self::way_in`] does. `None` while the port is closed.
+    /// The origin to which a provider redirects a browser. It is registered at the provider, so
+    /// unlike [`Self::way_in`] it does not depend on the managers' health. `None` while the port is
+    /// closed.
     pub fn origin(&self) -> Option<String> {
         Some(origin_of(&self.first_authority()?))
     }
@@ -96,8 +101,8 @@ pub fn origin_of(authority: &str) -> String {
     format!("https://{}", authority.strip_suffix(":443").unwrap_or(authority))
 }
 
-/// Asks a manager whether it listens. The manager first waits, for at most [`SETTLE_TIME_MAX`],
-/// until it listens as expected.
+/// Asks a manager whether it is listening on the access port. The manager first waits up to
+/// [`SETTLE_TIME_MAX`] for its listener to match the expected state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckAccessPort {
     /// The port and the [pin](PortView::pin) of its root. `None`: it is closed.
@@ -107,11 +112,12 @@ pub struct CheckAccessPort {
 /// The answer to [`CheckAccessPort`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct PortCheck {
-    /// The port on which it listens, and the pin of the root that it shows there.
+    /// The port on which the manager listens, and the pin of the root certificate that it presents
+    /// there.
     pub listening: Option<(u16, [u8; 32])>,
-    /// Why it does not listen although the port is open.
+    /// Why the manager is not listening although the port is open.
     pub problem: Option<String>,
-    /// How to open the port in the machine's own firewall, if that closes it.
+    /// Instructions for opening the port, if the machine's own firewall blocks it.
     pub firewall: Vec<String>,
 }
 

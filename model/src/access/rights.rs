@@ -1,4 +1,4 @@
-//! What one caller may do, and the refusal when that is not enough.
+//! One caller's permissions, and the error when they are insufficient.
 
 use super::grant::{Grant, Role};
 use super::grants::Grants;
@@ -11,8 +11,8 @@ use std::fmt;
 
 /// The rights of one caller.
 ///
-/// Where a method takes a stack, `None` stands for an object of no stack. Only admins change such
-/// an object, and only a grant for `*` sees it.
+/// Where a method takes a stack, `None` means an object that belongs to no stack. Only admins can
+/// change such an object, and only a grant for `*` makes it visible.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Access {
     name: String,
@@ -31,7 +31,7 @@ impl Access {
         Self { name, grants }
     }
 
-    /// The rights of whoever may use a daemon's own sockets, and of the cluster itself.
+    /// The permissions of anyone who can use a daemon's local sockets, and of the cluster itself.
     pub fn root() -> Self {
         Self::new("root", [Grant::new(Role::Admin, Vec::new())])
     }
@@ -66,7 +66,7 @@ impl Access {
         self.grants.role_in(stack)
     }
 
-    /// Whether the objects of a stack exist for the caller.
+    /// Whether the objects of a stack are visible to the caller.
     pub fn sees(&self, stack: Option<&str>) -> bool {
         self.role_in(stack).is_some()
     }
@@ -134,7 +134,8 @@ impl Access {
     }
 }
 
-/// A refusal. It names the caller, what it lacks, and the command with which an admin gives that.
+/// A permission error. It names the caller, the missing grant, and the command with which an admin
+/// can add that grant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("permission denied: {}", self.reason())]
 pub struct MissingGrant {
@@ -143,7 +144,7 @@ pub struct MissingGrant {
 }
 
 impl MissingGrant {
-    /// The message without its first words, for a refusal that says more.
+    /// The message without its opening words, for embedding in a more detailed error.
     pub fn reason(&self) -> String {
         let Self { name, lack } = self;
         format!("`{name}` {lack}: an admin can run `shoal user grant {name} {}`", lack.flags())

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 /// What the cluster stores about its audit log.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditSettings {
-    /// An admin's choice. Without one, managers record while the cluster has a user, an open port
-    /// or a receiver.
+    /// Whether to record, as set by an admin. If unset, managers record while the cluster has a
+    /// user, an open access port or a receiver.
     pub recording: Option<bool>,
     pub receivers: Vec<AuditReceiver>,
-    /// The nodes that have records, each with its trouble. A demoted manager stays here for as long
-    /// as it is a node.
+    /// The nodes that store audit records, each with its current problem, if any. A demoted manager
+    /// stays in this map until it leaves the cluster.
     pub keepers: BTreeMap<NodeId, Option<AuditTrouble>>,
 }
 
@@ -30,14 +30,14 @@ pub struct AuditReceiver {
 /// Where records go, and in which protocol.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Destination {
-    /// Requests that are signed with `key`, as those of alerts are.
+    /// HTTP requests that are signed with `key`, in the same way as alert requests.
     Http { url: Redacted<String>, key: Redacted<Vec<u8>> },
     /// An address in the form of the log driver's option `syslog-address`.
     Syslog { address: String },
 }
 
-/// What keeps a manager from recording or sending. It has no text of any error, so that everybody
-/// may see it.
+/// What prevents a manager from recording or sending audit records. It contains no error text, so
+/// it is safe to show to all users.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditTrouble {
     pub since: Timestamp,
@@ -73,7 +73,7 @@ pub enum Noun {
     Other,
 }
 
-/// An object as a record names it.
+/// An object as identified in an audit record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Named {
     pub name: String,

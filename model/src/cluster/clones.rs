@@ -1,8 +1,9 @@
-//! Several machines with the key of one node, as after a snapshot was booted beside its original.
+//! Clones: several machines with the same node key, for example after a VM snapshot was booted
+//! while the original was running.
 //!
-//! A clone has all that is on the original's disk, so only its [`BootId`] tells it apart. A machine
-//! that was refused writes that id to its disk as a *mark*, by which it is known after a reboot
-//! too. See docs/guides/clones.md.
+//! A clone has everything on the original's disk, so only its [`BootId`] distinguishes it. A
+//! machine that was refused writes that id to its disk as a *mark*, which identifies it even after
+//! a reboot. See docs/guides/clones.md.
 
 use crate::primitives::id::BootId;
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ pub const OTHER_MACHINES_MAX: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OtherMachine {
     pub mark: BootId,
-    /// Where it has last called from.
+    /// The address from which the machine last connected.
     pub addr: IpAddr,
     pub choice: Choice,
 }
@@ -24,9 +25,9 @@ pub struct OtherMachine {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Choice {
     Open,
-    /// It becomes the node as soon as the former machine has stopped.
+    /// This machine takes over as the node as soon as the previous machine has stopped.
     Chosen,
-    /// It was the node until another one was chosen, and may still run tasks.
+    /// This machine was the node until another machine was chosen, and may still be running tasks.
     Stopping,
     Rejected,
 }
@@ -37,7 +38,7 @@ pub struct AdmitMachine {
     pub boot: BootId,
     /// Set if the machine was refused before.
     pub mark: Option<BootId>,
-    /// The machine deletes the node's key, and only asks to be forgotten.
+    /// The machine is deleting the node's key, and only asks for its own record to be removed.
     pub is_leaving: bool,
 }
 
@@ -50,6 +51,6 @@ pub enum Admission {
     },
     /// It is not known yet whether the node's former machine still runs.
     Pending,
-    /// Another machine is the node.
+    /// Another machine is acting as the node.
     Refused,
 }

@@ -3,18 +3,19 @@
 
 use crate::cluster::node::{Node, NodeState};
 
-/// The oldest level that this binary supports: its formats have only plain fields. Data and nodes
-/// from before it are refused. No number is ever used twice, so that they can always be recognised.
+/// The oldest level that this binary supports; its formats have no added fields. Data and nodes
+/// from older levels are refused. Level numbers are never reused, so such data and nodes can always
+/// be recognised.
 pub const BASELINE: u32 = 8;
 
-/// The level of all that is new between 0.1.0 and 0.2.0. The tags of its fields write it as a
+/// The level of everything added between 0.1.0 and 0.2.0. Field tags write this level as a literal
 /// number.
 pub const V0_2: u32 = 9;
 
-/// The level of all that is new between 0.2.0 and 0.3.0.
+/// The level of everything added between 0.2.0 and 0.3.0.
 pub const V0_3: u32 = 10;
 
-/// The level of all that is new between 0.3.0 and 0.4.0.
+/// The level of everything added between 0.3.0 and 0.4.0.
 pub const V0_4: u32 = 11;
 
 /// The newest level that this binary supports.
@@ -30,7 +31,8 @@ const NAMES_MAX: usize = 5;
 pub fn of_node(node: &Node) -> u32 {
     match (&node.description, node.status.state) {
         (Some(description), _) => description.feature_level_max.max(BASELINE),
-        // A join that was never finished runs nothing, and must not hold the cluster back.
+        // A node that never finished joining runs nothing, and must not keep the feature level from
+        // rising.
         (None, NodeState::Down) if node.manager.is_none() => u32::MAX,
         (None, _) => BASELINE,
     }
@@ -42,7 +44,7 @@ pub fn allowed_by<'a>(nodes: impl Iterator<Item = &'a Node>) -> u32 {
     each.min().unwrap_or(BASELINE)
 }
 
-/// The user's next step towards `level`; `None` if no node is in the way.
+/// What the user must do next for the cluster to reach `level`; `None` if no node blocks it.
 pub fn next_step(nodes: &[&Node], level: u32) -> Option<String> {
     let older = names(nodes, |node| node.description.is_some() && of_node(node) < level);
     older.map(|names| format!("upgrade or remove {names}")).or_else(|| {
@@ -51,7 +53,8 @@ pub fn next_step(nodes: &[&Node], level: u32) -> Option<String> {
     })
 }
 
-/// The reason to refuse a node that supports up to `supported`, if the cluster is past that.
+/// The reason to refuse a node that supports levels up to `supported`, if the cluster's level is
+/// higher.
 pub fn refusal(supported: u32, level: u32) -> Option<String> {
     (supported < level).then(|| {
         format!(

@@ -19,8 +19,8 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The label behind [`ClusterSpec::restored_at`]. Unlike a new field, a label can be stored in a
-/// state of any feature level, and a backup may have any.
+/// The label that stores [`ClusterSpec::restored_at`]. A backup may have any feature level, and
+/// unlike a new field, a label can be stored at every level.
 const RESTORED_LABEL: &str = "shoal.restored-at";
 
 /// Settings that the user may change (`swarm update`).
@@ -36,19 +36,21 @@ pub struct ClusterSpec {
     pub snapshot_interval_entries: u64,
     /// How often a node sends a heartbeat, in milliseconds.
     pub heartbeat_period_ms: u64,
-    /// For this long after its last heartbeat a node counts as following the network state, so a
-    /// task that is to stop waits for the node to take it out of rotation. In milliseconds.
+    /// The lease, in milliseconds. For this long after its last heartbeat, a node is assumed to be
+    /// applying network state, so a task that is about to stop waits for that node to take it out
+    /// of rotation.
     pub lease_ms: u64,
-    /// Silence after which a node is down and its tasks are replaced, in milliseconds.
+    /// The node timeout, in milliseconds. After this long without a heartbeat, a node is down and
+    /// its tasks are replaced.
     pub down_limit_ms: u64,
     /// Life of a node certificate, in seconds; at least 3600.
     pub node_cert_expiry_s: u64,
-    /// Where subnets of networks are taken from, in order.
+    /// The pools from which network subnets are allocated, in order.
     pub address_pools: Vec<Ipv4Net>,
     /// Prefix length of a subnet that is taken from a pool.
     pub subnet_prefix_len: u8,
-    /// Where the nodes' addresses in the mesh are taken from; between /8 and /24. Set when the
-    /// cluster is made.
+    /// The pool from which the nodes' mesh addresses are allocated; between /8 and /24. Set when
+    /// the cluster is created.
     pub mesh_pool: Ipv4Net,
     /// Seconds after which a node changes its WireGuard key; at least 3600.
     pub key_rotation_s: u64,
@@ -71,7 +73,7 @@ pub struct ClusterSpec {
     /// The user's choice for [`Self::fence_timeout`], in milliseconds; at least twice the lease.
     pub fence_timeout_ms: Option<u64>,
     pub proxy: ProxySettings,
-    /// Traefik's labels on services make routes.
+    /// Whether Traefik labels on services create routes.
     pub traefik_labels: bool,
     /// Whether tasks reach the cloud's metadata service. `None` in a cluster from 0.1.0 whose
     /// operator has not chosen yet; all tasks reach it then.
@@ -93,7 +95,8 @@ pub enum CloudMetadata {
 }
 
 impl ClusterSpec {
-    /// When the cluster was restored from a backup, until it is told that it is the real one.
+    /// When the cluster was restored from a backup. Cleared once the cluster is marked as
+    /// production.
     pub fn restored_at(&self) -> Option<Timestamp> {
         Timestamp::from_rfc3339(self.labels.get(RESTORED_LABEL)?)
     }
@@ -111,7 +114,7 @@ impl ClusterSpec {
         self.fence_timeout_ms.map_or(default, Duration::from_millis)
     }
 
-    /// The times of these settings, each multiplied by `slowdown`.
+    /// The timeouts from these settings, each multiplied by `slowdown`.
     pub fn heartbeats(&self, slowdown: u32) -> Heartbeats {
         let slowed = |time: Duration| time.saturating_mul(slowdown.clamp(1, SLOWDOWN_MAX));
         Heartbeats {
@@ -126,8 +129,8 @@ impl ClusterSpec {
 /// The largest [`Cluster::slowdown`].
 pub const SLOWDOWN_MAX: u32 = 16;
 
-/// The timeouts for detecting failed nodes. They grow together, so that the rules between them hold
-/// at every size.
+/// The timeouts for detecting failed nodes. They are scaled together, so that the constraints
+/// between them hold at every cluster size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heartbeats {
     /// See [`ClusterSpec::heartbeat_period_ms`].
@@ -149,13 +152,13 @@ pub struct ExternalCa {
     pub root_der: Option<Vec<u8>>,
 }
 
-/// Raft's times, in Docker's ticks.
+/// Raft's timing, in Docker's ticks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftTicks {
     /// About how long a leader may be silent before it is replaced, in steps of 50 ms.
     pub election: u32,
-    /// The time between two heartbeats of the leader, in steps of 100 ms. It is cut to a fifth of
-    /// the election's time.
+    /// The leader's heartbeat interval, in steps of 100 ms. It is capped at a fifth of the election
+    /// timeout.
     pub heartbeat: u32,
 }
 
@@ -166,8 +169,8 @@ impl Default for RaftTicks {
 }
 
 impl RaftTicks {
-    /// The field that is wrong, and the rule. The bounds let managers with the old and the new
-    /// ticks keep a leader.
+    /// Returns the invalid field and the rule that it breaks. The limits ensure that a mix of
+    /// managers with old and new tick settings can keep a leader.
     pub fn objection(self) -> Option<(&'static str, &'static str)> {
         if !(1..=4).contains(&self.heartbeat) {
             return Some(("Raft.HeartbeatTick", "must be between 1 and 4"));
@@ -250,11 +253,11 @@ pub struct AccessPort {
     pub is_open: bool,
     /// The TCP port on every manager.
     pub number: u16,
-    /// The name for browsers. It gets a certificate like the host of a route, and no route may have
-    /// it.
+    /// The DNS name for browsers. It gets a certificate like a route's host does, and no route may
+    /// use it.
     pub name: Option<crate::route::Host>,
-    /// Signs the certificates that the managers show to Shoal's and Docker's clients, and nothing
-    /// else. It is not the CA of the nodes, so a rotation of that leaves all logins as they are.
+    /// The CA that signs only the certificates that managers present to Shoal and Docker clients.
+    /// It is separate from the node CA, so rotating the node CA does not affect any login.
     pub root: RootCa,
 }
 
@@ -267,8 +270,8 @@ impl AccessPort {
     }
 }
 
-/// A change of the certificate authority. A step ends when every node has reported its [`Trust`],
-/// so any two nodes accept each other at all times.
+/// A rotation of the certificate authority. A step ends only when every node has reported its
+/// [`Trust`], so any two nodes accept each other at all times.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RootRotation {
     /// Nodes learn to trust this next CA. It signs nothing yet.
@@ -322,7 +325,7 @@ pub struct SingleUseToken {
 /// The cluster: exactly one object of this kind is in a store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
-    /// Identity, the organisation in every certificate.
+    /// The cluster's id, which is the organisation field in every certificate.
     pub id: ClusterId,
     pub meta: Meta,
     pub spec: ClusterSpec,
@@ -339,11 +342,12 @@ pub struct Cluster {
     /// The key that managers seal their own keys with.
     pub unlock_key: Option<UnlockKey>,
     pub root_rotation: Option<RootRotation>,
-    /// Replaces `unlock_key` once a user has received it. Until then a crash would leave a key that
-    /// nobody knows.
+    /// Replaces `unlock_key`, but only once a user has received it. Otherwise a crash could leave
+    /// the managers locked with a key that nobody knows.
     pub next_unlock_key: Option<UnlockKey>,
-    /// The cluster's version from before `next_unlock_key` replaced `unlock_key`. Updates may still
-    /// name this version: to a client, reading a key changes nothing.
+    /// The cluster's version from before `next_unlock_key` replaced `unlock_key`. Updates that
+    /// specify this version are still accepted, because a client does not expect reading a key to
+    /// change the version.
     pub version_before_key: Option<crate::Version>,
     /// Demoted managers that can still sign certificates, because no rotation of the root has shut
     /// them out. The newest 64 are kept.
@@ -355,12 +359,12 @@ pub struct Cluster {
     #[serde(default, with = "Added::<9, 31>")]
     #[serde(rename = "rehearsals")]
     pub restore_tests: StateRestoreTests,
-    /// Empty in every answer of the leader, because it has the receivers' keys. Each manager reads
-    /// its own copy.
+    /// Empty in every response from the leader, because it contains the receivers' keys. Each
+    /// manager reads the settings from its own store.
     #[serde(default, with = "Setting::<9, 740>")]
     pub audit: crate::cluster::audit::AuditSettings,
-    /// The factor by which the cluster's size stretches its [`Heartbeats`]: a power of two up to
-    /// [`SLOWDOWN_MAX`]. The leader chooses it.
+    /// The factor by which the [`Heartbeats`] timeouts are scaled for the cluster's size: a power
+    /// of two up to [`SLOWDOWN_MAX`]. The leader chooses it.
     pub slowdown: u32,
     /// `None` until an admin first opens the port.
     #[serde(default, with = "Setting::<9, 680>")]
@@ -395,8 +399,8 @@ impl FormerManager {
     }
 }
 
-/// The fence timeout to assume for nodes that were cut off before the cluster's times changed. It
-/// is the earlier timeout, plus any rise of the node timeout.
+/// The fence timeout to assume for nodes that were cut off before the cluster's timeouts changed.
+/// It is the previous fence timeout, plus any increase in the node timeout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerFence {
     pub timeout_ms: u64,
@@ -431,7 +435,7 @@ impl Cluster {
         })
     }
 
-    /// The times that are in force.
+    /// The timeouts that are currently in effect.
     pub fn heartbeats(&self) -> Heartbeats {
         self.spec.heartbeats(self.slowdown)
     }
@@ -453,8 +457,9 @@ impl Cluster {
 
     fn remember_fence(&mut self, next: Heartbeats, now: Timestamp, applied_by: Timestamp) {
         let current = self.heartbeats();
-        // The wait for a fence leaves out the node timeout, which has passed when a node is
-        // declared down. A node that is down already has not had the rise of that limit.
+        // The wait for fencing excludes the node timeout, because that has already elapsed when a
+        // node is declared down. A node that is already down waited only for the old node timeout,
+        // so any increase must be added.
         let rise = next.down_limit.saturating_sub(current.down_limit);
         if next.fence_timeout < current.fence_timeout || !rise.is_zero() {
             let timeout = self.longest_fence_timeout(now);
@@ -465,7 +470,7 @@ impl Cluster {
         }
     }
 
-    /// The longest fence timeout that any node may be going by at `now`.
+    /// The longest fence timeout that any node may be using at `now`.
     pub fn longest_fence_timeout(&self, now: Timestamp) -> Duration {
         let former = self.former_fence.filter(|former| now < former.until);
         let former = former.map(|former| Duration::from_millis(former.timeout_ms));

@@ -13,8 +13,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// A node with this label, whatever its value, keeps a WireGuard session with every other node.
-/// Others have sessions only where their networks need them, so a check of an empty cluster would
-/// find no blocked port.
+/// Other nodes have sessions only where their networks need them, so without the label a check of
+/// an empty cluster would not detect a blocked port.
 pub const FULL_MESH_LABEL: &str = "shoal.full-mesh";
 
 /// SHA-256 of a node's public key (its SubjectPublicKeyInfo).
@@ -58,7 +58,7 @@ pub struct NodeSpec {
     pub name: String,
     /// Set by the user, seen by constraints as `node.labels.*`.
     pub labels: Labels,
-    /// The role that the user wants; [`Node::role`] is the one it has.
+    /// The desired role; [`Node::role`] is the actual role.
     pub role: NodeRole,
     /// Whether it takes tasks.
     pub availability: Availability,
@@ -101,37 +101,40 @@ pub struct NodeDescription {
     pub bulk_addr: Option<SocketAddr>,
     /// The node's WireGuard settings, or `None` while it takes no part in the mesh.
     pub wireguard: Option<WireGuardDescription>,
-    /// Networks that the machine reaches by routes of its own: no subnet of ours may overlap them.
+    /// Networks that the machine reaches through its own routes. The cluster's subnets must not
+    /// overlap them.
     pub local_networks: Vec<IpNet>,
-    /// Every address that the machine may speak to others from, or be spoken to at.
+    /// Every address that the machine may send traffic from or receive traffic on.
     pub local_addresses: Vec<IpAddr>,
     pub generic_resources: GenericResources,
     /// The root certificates that the node has on its disk.
     pub trust: Option<Trust>,
-    /// Where others reach its WireGuard, if not at the address of its control port.
+    /// The address at which other nodes reach its WireGuard port, if different from its control
+    /// address.
     pub data_path_addr: Option<IpAddr>,
-    /// Set while its disk is nearly full. It then takes no tasks that are new to it.
+    /// Set while the node's disk is nearly full. The node then accepts only tasks whose data it has
+    /// or whose predecessor it ran.
     pub disk_shortage: Option<DiskShortage>,
     /// Set while the machine has very little memory available. This is only informational.
     pub is_short_of_memory: bool,
     /// Set from the start of the machine's shutdown until its next session. It then takes no tasks.
     pub is_shutting_down: bool,
-    /// What the leader has changed or left out in the node's report, in words for the user. A
-    /// node's own entries are discarded.
+    /// User-facing notes on what the leader has changed or dropped in the node's report. Entries
+    /// that the node itself sends are discarded.
     pub corrections: Vec<String>,
     pub volumes: crate::storage::support::VolumeSupport,
-    /// Tells the machine from its clones. `None` below feature level 10.
+    /// Distinguishes the machine from its clones. `None` below feature level 10.
     #[serde(default, with = "crate::codec::Added::<10, 260>")]
     pub boot: Option<BootId>,
-    /// When this node, as the only manager, last took a new address without anybody's confirmation.
-    /// It may be a clone that can't reach its original.
+    /// When this node, as the only manager, last switched to a new address without confirmation.
+    /// Such a node may be a clone that can't reach its original.
     #[serde(default, with = "crate::codec::Added::<10, 740>")]
     pub moved_at: Option<Timestamp>,
     /// IPv6 is the machine's only outbound access, so its tasks need an address of that family.
     #[serde(default, with = "crate::codec::Added::<10, 480>")]
     pub is_ipv6_only: bool,
-    /// The projects that a move has stopped in the machine's Docker, and has not deployed yet. This
-    /// is only informational.
+    /// The projects that a migration has stopped in the machine's Docker, but has not deployed yet.
+    /// This is only informational.
     #[serde(default, with = "crate::codec::Added::<10, 221>")]
     pub unfinished_moves: Vec<String>,
     /// The services and standalone containers that have filled the node's disk lately. This is only
@@ -161,12 +164,13 @@ impl DiskFiller {
 /// What a node has done about a [`DiskFiller`], the mildest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DiskRemedy {
-    /// The filler was only reported, because it has data or is a standalone container.
+    /// The filler was only reported and not stopped, because it has data or is a standalone
+    /// container.
     OnlyNamed,
     /// The task had ended already, and its files were removed.
     FilesRemoved,
     LogEmptied,
-    /// An exec in the task was killed. The task has data, and runs on.
+    /// An exec process in the task was killed. The task has data, so it keeps running.
     ExecKilled,
     Stopped,
 }
@@ -199,7 +203,7 @@ impl std::fmt::Display for DiskShortage {
     }
 }
 
-/// Whether managers hear from a node.
+/// Whether the managers are receiving a node's heartbeats.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -251,8 +255,8 @@ pub struct ManagerStatus {
     pub addr: SocketAddr,
 }
 
-/// The nodes among `nodes` that a name means. A machine that has left and joined again has two
-/// records with the same name, and the name then means the one that is not down.
+/// The nodes among `nodes` that a name refers to. A machine that has left and rejoined has two
+/// records with the same name, and the name then refers to the one that is not down.
 pub fn named<'a>(nodes: impl Iterator<Item = &'a Node>, name: &str) -> Vec<&'a Node> {
     let mut named = Vec::from_iter(nodes.filter(|node| node.display_name() == name));
     if named.iter().filter(|node| !node.is_down()).count() == 1 {
@@ -264,7 +268,7 @@ pub fn named<'a>(nodes: impl Iterator<Item = &'a Node>, name: &str) -> Vec<&'a N
 /// A machine of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Identity, the common name in its certificate.
+    /// The node's id, which is the common name in its certificate.
     pub id: NodeId,
     pub meta: Meta,
     pub spec: NodeSpec,
@@ -275,11 +279,12 @@ pub struct Node {
     pub role: NodeRole,
     /// Present while it is a member of Raft.
     pub manager: Option<ManagerStatus>,
-    /// SHA-256 of its public key (SubjectPublicKeyInfo): a node is its key.
+    /// SHA-256 of the node's public key (SubjectPublicKeyInfo). This key is what identifies the
+    /// node.
     pub public_key_digest: KeyDigest,
     /// The node's addresses in the mesh, assigned once it has reported its WireGuard key.
     pub mesh: Option<MeshAddress>,
-    /// Planned restart: until then the node is not declared down.
+    /// During a planned restart, the node is not declared down before this time.
     pub hold_until: Option<Timestamp>,
     /// The data on the node's disk that the records of volumes don't account for.
     #[serde(default, with = "crate::codec::Added::<9, 14>")]
@@ -301,8 +306,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// The node's drain, if its availability is `drain`. Below feature level 11, that counts from
-    /// the last change of the node.
+    /// The node's drain, if its availability is `drain`. Below feature level 11, the drain is timed
+    /// from the last change to the node object.
     pub fn drain(&self) -> Option<Drain> {
         (self.spec.availability == Availability::Drain).then(|| Drain {
             began_at: self.drained_at.unwrap_or(self.meta.updated_at),
@@ -318,7 +323,8 @@ impl Node {
         self.other_machines.iter().any(|it| matches!(it.choice, Choice::Open | Choice::Chosen))
     }
 
-    /// The choice about the machine with this mark, if it is one of the node's `other_machines`.
+    /// The operator's decision about the machine with this mark, if it is one of the node's
+    /// `other_machines`.
     pub fn choice_about(&self, mark: BootId) -> Option<Choice> {
         self.other_machines.iter().find(|other| other.mark == mark).map(|other| other.choice)
     }
@@ -386,7 +392,8 @@ impl Node {
         self.description.as_ref().is_some_and(|description| description.is_shutting_down)
     }
 
-    /// Takes new tasks: heard of, active, and not shutting down.
+    /// Whether the node accepts new tasks: it is known to be up, is active, and is not shutting
+    /// down.
     pub fn takes_tasks(&self) -> bool {
         self.status.state == NodeState::Ready
             && self.spec.availability == Availability::Active

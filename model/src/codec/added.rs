@@ -1,9 +1,9 @@
 //! Fields that were added to a type after [the baseline](crate::cluster::level::BASELINE).
 //!
-//! bincode is positional, so such a field takes no position. All its occurrences in a value go, in
-//! order, into a *section* with the field's tag. A reader that has the field visits the same
-//! occurrences in the same order. One that does not have it leaves the section unread. A section is
-//! left out when every occurrence has its default.
+//! bincode is positional, so an added field is not encoded inline. Instead, all its occurrences in
+//! a value are written, in order, to a *section* with the field's tag. A reader that knows the
+//! field visits the same occurrences in the same order. A reader that does not know it leaves the
+//! section unread. A section is omitted when every occurrence has its default.
 //!
 //! serde can't pass state to a field, so the sections of the value in progress are thread-local.
 
@@ -16,8 +16,8 @@ use std::cell::RefCell;
 /// For `#[serde(default, with = "Added::<LEVEL, NUMBER>")]`: a field that an older reader may
 /// ignore. It is not stored until the cluster has reached `LEVEL`.
 ///
-/// `NUMBER` counts the fields added in `LEVEL`, over all types. A new tag is higher than all
-/// others. The field's default must mean what older versions do without it.
+/// `NUMBER` numbers the fields added in `LEVEL`, across all types. A new tag must be higher than
+/// all others. The field's default must match how older versions behave without the field.
 pub type Added<const LEVEL: u32, const NUMBER: u32> = Field<LEVEL, NUMBER, false>;
 
 /// As [`Added`], for a user's setting, which must never be ignored. Any value but the default is an
@@ -56,8 +56,9 @@ pub(super) struct Pass {
     level_max: u32,
     /// The highest level of a setting that could not be written.
     pub(super) level_needed: Option<u32>,
-    /// The added field in progress. Older fields inside it are positional: a reader that skips it
-    /// must not find their occurrences in their own sections.
+    /// The added field that is being encoded or decoded. Older fields inside it are positional,
+    /// because a reader that skips the outer field must not find their occurrences in their
+    /// sections.
     inside: Option<Tag>,
 }
 
@@ -87,14 +88,14 @@ impl Pass {
         self.sections
     }
 
-    /// The highest level of a setting that the reader does not have.
+    /// The highest level of a setting that the reader does not know.
     pub(super) fn unread_setting(&self) -> Option<u32> {
         let unread =
             self.sections.iter().filter(|section| section.critical && section.bytes_read == 0);
         unread.map(|section| section.tag.level).max()
     }
 
-    /// Bytes that are left in the sections that the reader does have.
+    /// The number of unread bytes in the sections that the reader knows.
     pub(super) fn bytes_left(&self) -> usize {
         let known = self.sections.iter().filter(|section| section.bytes_read > 0);
         known.map(|section| section.bytes.len() - section.bytes_read).sum()
@@ -126,8 +127,8 @@ impl Pass {
     }
 }
 
-/// Runs `body`, in which added fields take positions like all others. It lets a deserializer that
-/// makes samples fill them.
+/// Runs `body` with added fields treated as ordinary positional fields. This lets a deserializer
+/// that generates sample values fill them in.
 pub fn with_all_fields<T>(body: impl FnOnce() -> T) -> T {
     let interrupted = Pass::begin(Vec::new(), u32::MAX);
     with_pass(|pass| pass.inside = Some(Tag { level: u32::MAX, number: u32::MAX }));
@@ -147,7 +148,7 @@ impl<const LEVEL: u32, const NUMBER: u32, const CRITICAL: bool> Field<LEVEL, NUM
     /// Called by serde. In JSON the field is an ordinary one.
     ///
     /// # Errors
-    /// Those of the field's type.
+    /// Any error from serializing the field's type.
     pub fn serialize<T, S>(value: &T, serializer: S) -> Result<S::Ok, S::Error>
     where
         T: Serialize + Default + PartialEq,
@@ -198,7 +199,8 @@ impl<const LEVEL: u32, const NUMBER: u32, const CRITICAL: bool> Field<LEVEL, NUM
 }
 
 fn read_occurrence<T: DeserializeOwned>(tag: Tag) -> Result<Option<T>, bytes::CodecError> {
-    // The section leaves the pass meanwhile, because the value may have added fields itself.
+    // The section is taken out of the pass while it is decoded, because the value may have added
+    // fields of its own.
     let taken = with_pass(|pass| {
         let place = pass.sections.iter().position(|section| section.tag == tag)?;
         Some(pass.sections.swap_remove(place))

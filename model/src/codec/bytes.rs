@@ -63,7 +63,8 @@ thread_local! {
     static SPACE: Cell<usize> = const { Cell::new(usize::MAX) };
 }
 
-/// Runs `reads` with `space` bytes for their values, and also returns the bytes that these take.
+/// Runs `reads` with a memory budget of `space` bytes for the decoded values, and also returns the
+/// bytes used.
 pub(super) fn within<T>(space: usize, reads: impl FnOnce() -> T) -> (T, usize) {
     let outer = SPACE.replace(space);
     let value = reads();
@@ -75,8 +76,8 @@ pub(super) fn within<T>(space: usize, reads: impl FnOnce() -> T) -> (T, usize) {
 struct Metered<'a>(&'a [u8]);
 
 impl Metered<'_> {
-    /// The estimate per byte that a number or a length may have. It is generous, because parsed
-    /// strings and the padding of structs cost more than the fields that are read.
+    /// The estimated memory per byte of a number's or length's maximum width. It is generous,
+    /// because parsed strings and struct padding take more memory than the fields that are read.
     const NUMBER_WEIGHT: usize = 8;
 
     fn spend(bytes: usize) -> Result<(), DecodeError> {

@@ -1,4 +1,5 @@
-//! A persistent map that also finds its records by a second key, without looking at the others.
+//! A persistent map with a secondary index, so that records can be found by a second key without a
+//! full scan.
 
 use crate::codec::ord_map;
 use imbl::{OrdMap, OrdSet};
@@ -22,7 +23,8 @@ pub trait Indexed: Clone {
 #[derive(Clone)]
 pub struct IndexedMap<R: Indexed> {
     records: OrdMap<R::Id, R>,
-    /// The id is never `None`. That value only marks where the entries of a key begin.
+    /// A stored id is never `None`. `None` is used only as the lower bound when searching for a
+    /// key's entries.
     index: OrdSet<(R::Key, Option<R::Id>)>,
 }
 
@@ -55,7 +57,7 @@ impl<R: Indexed> IndexedMap<R> {
         entries.filter_map(|entry| self.records.get(entry.1.as_ref()?))
     }
 
-    /// The records that have any second key. A record comes once for each of its keys.
+    /// The records that have any second key. A record appears once for each of its keys.
     pub fn with_any_key(&self) -> impl Iterator<Item = &R> {
         self.index.iter().filter_map(|entry| self.records.get(entry.1.as_ref()?))
     }

@@ -83,8 +83,8 @@ fn insert_sections(pass: Pass, start: usize, out: &mut Vec<u8>) -> Result<(), Co
 /// unknown ones are ignored.
 ///
 /// # Errors
-/// Every [`CodecError`] but `Encode`; hostile bytes never panic. They can become a value of many
-/// times their size: see [`decode_within`].
+/// Any [`CodecError`] except `Encode`. Malicious input never causes a panic, but it can decode to a
+/// value many times its size: see [`decode_within`].
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let (sections, body) = split_sections(bytes)?;
     let interrupted = Pass::begin(sections, u32::MAX);

@@ -1,10 +1,11 @@
-//! A shared pointer that spares the compiler work.
+//! A shared pointer that reduces compile time.
 
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-/// An [`Arc`] for the handle of a large component. It is `Send` and `Sync` without a look at `T`.
+/// An [`Arc`] for the handle of a large component. The compiler knows that it is `Send` and `Sync`
+/// without inspecting `T`.
 ///
 /// To prove that a future is `Send`, the compiler walks every type that the future can reach. In a
 /// method of an `#[async_trait]` it can't cache the result, and those walks were half of the time

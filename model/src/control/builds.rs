@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 /// An image that is about to be built.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WantedBuild {
-    /// The platforms that the user has named. Without any, the services decide.
+    /// The platforms that the user has requested. If empty, the platforms are derived from the
+    /// services.
     pub platforms: Vec<Platform>,
     pub services: Vec<ImageUser>,
     /// Another node of the same platform may build the image, if the asking node is short of
@@ -36,8 +37,8 @@ pub struct BuildPlan {
     /// One part for each platform to build. Empty if no platform was named, and only the asking
     /// node's platform is needed.
     pub parts: Vec<BuildPart>,
-    /// One warning for each platform that is left out, with the way to get it built, and one if the
-    /// build moves off the asking node for lack of memory.
+    /// One warning for each skipped platform, explaining how to get it built, and one if the build
+    /// moves off the requesting node for lack of memory.
     pub warnings: Vec<String>,
 }
 
@@ -51,14 +52,15 @@ pub struct BuildPart {
 /// Where one platform is built.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BuildSite {
-    /// The asking node is of that platform.
+    /// On the requesting node, which has that platform.
     Here,
     Node {
         id: NodeId,
         name: String,
     },
-    /// No node of that platform can build, and `lack` says why. The asking node tries, which works
-    /// if the Dockerfile runs no foreign program, or if the kernel has an emulator.
+    /// No node of that platform can build, and `lack` says why. The requesting node tries instead,
+    /// which works if the Dockerfile runs no program for the foreign platform, or if the kernel has
+    /// an emulator.
     Foreign {
         lack: String,
     },

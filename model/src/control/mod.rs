@@ -43,9 +43,10 @@ use crate::{CredentialId, Labels, NodeId, NodeRole, TaskId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// A request that a manager passes on to the leader. A recipient that does not lead
-/// answers [`crate::rpc::ErrorCode::NotLeader`]: a request makes one hop. No request holds another
-/// one, since hostile bytes would nest them until the reader's stack ends.
+/// A request that a manager forwards to the leader. A recipient that is not the leader returns
+/// [`crate::rpc::ErrorCode::NotLeader`], so a request is forwarded only once. Requests never
+/// contain other requests, because malicious input could nest them until the reader's stack
+/// overflows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardedRequest {
     /// The node that asked.
@@ -55,13 +56,13 @@ pub struct ForwardedRequest {
     /// An earlier attempt may have taken effect already.
     pub repeated: bool,
     pub request: ControlRequest,
-    /// What the user has logged in with. `None` is root, so a leader that can't read this must
-    /// refuse the request.
+    /// The credential that the user logged in with. `None` means root, so a leader that can't
+    /// decode this field must reject the request.
     #[serde(default, with = "Setting::<9, 610>")]
     pub credential: Option<CredentialId>,
 }
 
-/// The one object among `matches` that a user means by `text`.
+/// Returns the single object among `matches` that the user's `text` refers to.
 ///
 /// # Errors
 /// There is none, or there are several. The messages are Docker's.
@@ -116,13 +117,13 @@ pub struct RenewRequest {
     pub signing_request_der: Vec<u8>,
 }
 
-/// The request of a node that leaves for good ([`crate::rpc::Method::Leave`]).
+/// The request of a node that is leaving the cluster permanently ([`crate::rpc::Method::Leave`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaveRequest {
     /// The node's tasks are taken out of rotation, stopped within their grace period and replaced
     /// elsewhere.
     Drain,
-    /// Nothing of any task runs on the leaving node any more.
+    /// No task is running on the leaving node any more.
     Gone,
 }
 
@@ -140,12 +141,12 @@ pub struct RaftJoinResponse {
     pub members: Vec<(crate::RaftNodeId, NodeId, SocketAddr)>,
 }
 
-/// Asks to replace the caller's member of Raft by a new one, because its log is damaged or gone.
-/// The answer is empty, and a [`RaftJoinRequest`] then returns the new id.
+/// Asks to replace the caller's Raft member with a new one, because its log is damaged or missing.
+/// The response is empty; a subsequent [`RaftJoinRequest`] returns the new id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RaftRejoinRequest {
-    /// The id to give up. If the node has another one by now, nothing changes, so a repeated
-    /// request does no harm.
+    /// The Raft id to retire. If the node already has a different id, nothing changes, so the
+    /// request is safe to retry.
     pub old: crate::RaftNodeId,
 }
 
@@ -154,7 +155,7 @@ pub struct RaftRejoinRequest {
 pub struct LogsRequest {
     /// The tasks; empty: none.
     pub task_ids: Vec<TaskId>,
-    /// Go on as lines arrive.
+    /// Keep streaming new lines as they arrive.
     pub follow: bool,
     /// Lines of standard output.
     pub stdout: bool,
@@ -166,11 +167,12 @@ pub struct LogsRequest {
     pub until: Option<Timestamp>,
     /// Only the last N lines of each container.
     pub tail: Option<u64>,
-    /// Only this container of the tasks. Not for `follow`.
+    /// Only the log of this one of the tasks' containers. Can't be combined with `follow`.
     pub container_id: Option<crate::ContainerId>,
     /// Only lines that match this regular expression. `tail` then counts those.
     pub grep: Option<String>,
-    /// Also the kept logs of these services' containers that were removed. They are never followed.
+    /// Also return the retained logs of these services' removed containers. Those logs are never
+    /// followed.
     pub removed_of: Vec<crate::ServiceId>,
     /// Limits the logs of `removed_of` to the tasks whose ids begin with this prefix. An older node
     /// ignores the prefix.

@@ -18,7 +18,7 @@ pub struct ServicePlan {
     pub unlisted: u64,
     /// Tasks that go on running.
     pub kept: u64,
-    /// The fewest tasks that serve at any time.
+    /// The minimum number of serving tasks at any point during the change.
     pub serving_min: u64,
     /// How long the update waits for monitor windows and delays.
     pub waits_s: Option<u64>,
@@ -26,7 +26,7 @@ pub struct ServicePlan {
     pub next_run: Option<Timestamp>,
     /// Why the service would not reach its spec.
     pub obstacle: Option<String>,
-    /// The leader gave up before the end of the update.
+    /// The leader stopped simulating before the end of the update.
     pub unfinished: bool,
     /// The change makes a job run now, whatever its schedule is.
     pub starts_run: bool,
@@ -34,14 +34,14 @@ pub struct ServicePlan {
     /// [`super::Deployed::warnings`].
     #[serde(default, with = "Added::<9, 63>")]
     pub warnings: Vec<String>,
-    /// How the routes of Traefik's labels change. The first plan of a list also has the route
-    /// changes of services that have no plan.
+    /// Changes to the routes defined by Traefik labels. The first plan in a list also includes the
+    /// route changes of services that have no plan.
     #[serde(default, with = "Added::<9, 143>")]
     pub label_routes: Vec<LabelRouteChange>,
     /// How the service is updated after the change. See [`crate::Service::rules`].
     #[serde(default, with = "Added::<9, 226>")]
     pub rules: Option<crate::spec::route_defaults::Rules>,
-    /// What is done about a new task for which no node has the memory.
+    /// How a new task is handled if no node has enough memory for it.
     #[serde(default, with = "Added::<10, 421>")]
     pub shortage: Option<String>,
     /// The replica group that the service is in after the change, in words for the user.
@@ -49,7 +49,7 @@ pub struct ServicePlan {
     pub replica_group: Option<String>,
 }
 
-/// A route of Traefik's labels that appears, changes or goes.
+/// A route from Traefik labels that is added, changed or removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabelRouteChange {
     pub before: Option<LabelRoute>,
@@ -78,16 +78,16 @@ pub enum TaskStep {
     /// The task is replaced by one on the same node.
     Replace,
     Move,
-    /// The new task finds no node.
+    /// No node can take the new task, so it stays pending.
     Wait,
 }
 
-/// What the death of a node would cost.
+/// The predicted impact of losing a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeLoss {
     /// The managers that have a vote.
     pub voters: u64,
-    /// How many of them would still answer.
+    /// How many voting managers would still be reachable.
     pub voters_left: u64,
     /// The services that would lose tasks.
     pub services: Vec<ServicePlan>,
@@ -95,7 +95,7 @@ pub struct NodeLoss {
     pub volumes: Vec<LostVolume>,
     #[serde(default, with = "Added::<10, 422>")]
     pub is_only_node: bool,
-    /// The host names whose service would lose all replicas, or that lead to no other node.
+    /// The host names whose service would lose all replicas, or that resolve to no other node.
     #[serde(default, with = "Added::<10, 423>")]
     pub sites: Vec<String>,
     /// The node's data outside of named volumes, in words for the user.
@@ -107,7 +107,7 @@ pub struct NodeLoss {
     /// When the cluster's state was last backed up.
     #[serde(default, with = "Added::<10, 426>")]
     pub state_backup_at: Option<Timestamp>,
-    /// The DNS records that the user would have to change, in sentences.
+    /// User-facing descriptions of the DNS records that the user would have to change.
     #[serde(default, with = "Added::<10, 821>")]
     pub records: Vec<String>,
     /// The replica groups that have a member running on the node.
@@ -146,7 +146,7 @@ impl NodeLoss {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostVolume {
     pub name: String,
-    /// The node and the time of the youngest whole copy, among the nodes that answer.
+    /// The node and the time of the newest complete copy, among the reachable nodes.
     pub copy: Option<(String, Timestamp)>,
     /// The node to which the leader would fail over automatically.
     pub failover_to: Option<String>,

@@ -1,4 +1,4 @@
-//! How far services and stacks have come, as the leader computes it for all clients.
+//! The rollout progress of services and stacks, which the leader computes for all clients.
 
 use super::plan::ServicePlan;
 use crate::codec::Added;
@@ -16,8 +16,8 @@ use std::fmt;
 pub struct ServiceProgress {
     pub phase: Phase,
     pub desired: u64,
-    /// Tasks that serve, or those of a job that have completed. It is at most `desired`, also while
-    /// a new task runs beside the one that it replaces.
+    /// The number of serving tasks or, for a job, of completed tasks. It never exceeds `desired`,
+    /// even while a new task runs alongside the one that it replaces.
     pub ready: u64,
     /// Tasks that have a container.
     pub started: u64,
@@ -32,7 +32,7 @@ pub struct ServiceProgress {
     /// Warnings for the user about things that only the running tasks could reveal.
     #[serde(default, with = "Added::<9, 64>")]
     pub warnings: Vec<String>,
-    /// How the canary does, while there is one.
+    /// The canary's health, while there is a canary.
     #[serde(default, with = "Added::<9, 860>")]
     pub canary_health: Option<CanaryHealth>,
     /// The score of the requests so far, if it suggests that a release that is still being analysed
@@ -41,7 +41,7 @@ pub struct ServiceProgress {
     pub doubt: Option<Score>,
 }
 
-/// What the leader advises a user who has to decide about a canary.
+/// The leader's assessment of a canary, for a user who must decide whether to promote it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CanaryHealth {
     /// The canary is not ready, or has answered too few requests to be analysed.
@@ -68,12 +68,13 @@ pub struct VersionProgress {
     pub traffic: TaskCounters,
 }
 
-/// The result of a [`ServiceProgress`].
+/// The overall status of a [`ServiceProgress`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Phase {
     #[default]
     Converging,
-    /// All tasks are ready, but for too short a time to rule out a program that ends at once.
+    /// All tasks are ready, but not yet for long enough to rule out a program that exits right
+    /// after it starts.
     Settling,
     Converged,
     /// The service's update has paused for the given reason.
@@ -86,15 +87,15 @@ pub enum Phase {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskFailure {
     pub task_id: TaskId,
-    /// The container that failed, if the task has gone on with another one.
+    /// The container that failed, if the task has since continued with a new container.
     pub container_id: Option<ContainerId>,
     /// The task's name, such as `web.3`.
     pub name: String,
     pub error: String,
     pub at: Timestamp,
-    /// Whether the failure happened after the service's last change, and its stack's.
+    /// Whether the failure happened after the last change to both the service and its stack.
     pub is_recent: bool,
-    /// The task has a terminal, so its log has no frames.
+    /// Whether the task has a TTY, in which case its log is a raw stream without frames.
     pub tty: bool,
 }
 
@@ -115,7 +116,8 @@ pub struct StackView {
     /// Set for a preview.
     #[serde(default, with = "Added::<9, 762>")]
     pub expiry: Option<crate::stack::Expiry>,
-    /// The numbers of the versions that can't come back, because no node has one of their images.
+    /// The numbers of the versions that can't be restored, because one of their images is on no
+    /// node.
     #[serde(default, with = "Added::<10, 454>")]
     pub without_images: Vec<u64>,
     /// See the field of the same name in [`crate::stack::Stack`].
@@ -164,11 +166,12 @@ pub struct MemberView {
     pub member: Member,
     /// One line for the user, such as `waiting for shop_db`.
     pub status: String,
-    /// The dependencies that are still on their way.
+    /// The dependencies that the service is still waiting for.
     pub waits_for: Vec<String>,
     /// The service's progress, if it was released, exists, and has not converged yet.
     pub progress: Option<ServiceProgress>,
-    /// Only if the deployment has failed, goes back, or has a canary.
+    /// Which version the service runs. Set only if the deployment has failed, is rolling back, or
+    /// has a canary.
     #[serde(default, with = "Added::<9, 250>")]
     pub standing: Option<VersionStatus>,
     /// The names of all services in its `depends_on`.
@@ -192,7 +195,8 @@ pub struct Deployed {
     /// The names of the services that the version leaves as they are.
     #[serde(default, with = "Added::<9, 303>")]
     pub unchanged: Vec<String>,
-    /// The paths that nodes must have. Only the nodes can tell whether they do.
+    /// The bind-mount source paths that must exist on nodes. Only the nodes can check whether they
+    /// do.
     #[serde(default, with = "Added::<9, 304>")]
     pub binds: Vec<NeededBind>,
     /// When a preview is removed after this deployment.
@@ -213,7 +217,7 @@ pub struct Deployed {
     /// The losses that the user has not accepted. If there are any, nothing was committed.
     #[serde(default, with = "Added::<11, 164>")]
     pub losses: Vec<crate::stack::Loss>,
-    /// The services of the stack that the version neither has nor prunes.
+    /// The stack's services that this version neither defines nor prunes.
     #[serde(default, with = "Added::<11, 165>")]
     pub orphans: Vec<String>,
     /// The services that a rollback would change or prune if they had no data.
@@ -236,11 +240,12 @@ pub struct PreviewView {
     pub expiry: crate::stack::Expiry,
 }
 
-/// A stack that only admins can change or enter, because it has more than a deployer may set.
+/// A stack that only admins can change or exec into, because it has settings that a deployer may
+/// not use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedStack {
     pub name: String,
-    /// The first setting that a deployer may not make.
+    /// The first setting that a deployer may not use.
     pub reason: String,
 }
 

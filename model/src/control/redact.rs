@@ -2,9 +2,9 @@
 //! read-only socket.
 //!
 //! Each function builds a new value from the fields that are known to be harmless. A field that is
-//! added later is therefore hidden until somebody lists it here, or else fails to compile. Labels
-//! are shown, because discovery needs them. The errors of tasks are not, because they quote
-//! commands, mount options and probes' output.
+//! added later is therefore hidden until somebody lists it here, or else causes a compile error.
+//! Labels are shown, because service discovery needs them. Task errors are hidden, because they
+//! quote commands, mount options and probe output.
 
 use crate::cluster::{JoinSecret, Redacted, RootCa};
 use crate::control::{
@@ -34,10 +34,10 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// Stands for a text that is not empty, so that a reader can still tell that there was an error.
+/// The placeholder for a non-empty text, so that a reader can still tell that there was an error.
 const HIDDEN: &str = "hidden from read-only access";
 
-/// A value that has a form for those who may only look.
+/// A value that has a redacted form for read-only users.
 pub trait Redact {
     /// The value without anything that may hold a password.
     #[must_use]
@@ -381,8 +381,8 @@ impl Redact for ContainerSpec {
 }
 
 impl Redact for crate::spec::mount::ImageMount {
-    /// Removes the tag and the digest from the image of an uploaded bind mount, because they would
-    /// confirm a guess at a password in those files.
+    /// Removes the tag and the digest from the image of an uploaded bind mount, because they could
+    /// be used to verify a guessed password in the uploaded files.
     fn redacted(self) -> Self {
         let image =
             crate::storage::uploaded_mount::repository_of(&self.image).unwrap_or(&self.image);
@@ -488,8 +488,8 @@ impl Redact for VolumeStatus {
 
 impl Redact for RestoreTests {
     fn redacted(mut self) -> Self {
-        // The reasons of unfit nodes and of the last failure quote restic and the output of the
-        // user's command, so they are hidden.
+        // The reasons why nodes are unfit, and the reason for the last failure, quote the output of
+        // restic and of the user's command, so they are hidden.
         let unfit =
             self.running.iter_mut().flat_map(|running| &mut running.unfit).map(|(_, why)| why);
         let reasons = self.last_failure.iter_mut().map(|failure| &mut failure.reason);

@@ -3,14 +3,14 @@
 use crate::{NodeId, Timestamp, VolumeId};
 use serde::{Deserialize, Serialize};
 
-/// What a node holds, and what its replacement would do with that.
+/// The data on a node, and what replacing the node would do with it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Replacement {
-    /// The node does not answer, so none of the data can come from it.
+    /// The node is unreachable, so no data can be copied from it.
     pub is_lost: bool,
     /// The volumes whose data is on the node, sorted by name.
     pub volumes: Vec<HeldVolume>,
-    /// The constraints that name this very machine.
+    /// The placement constraints that match only this specific machine.
     pub pins: Vec<Pin>,
     /// Other data on the node, and the DNS records that lead to it, in words for the user.
     pub notes: Vec<String>,
@@ -41,8 +41,8 @@ pub enum Rescue {
     Failover { node_id: NodeId, node: String, as_of: Timestamp },
     /// From the last backup.
     Restore { at: Timestamp },
-    /// The volume is set to `apart` and has no standby copy, so the failover of its task's other
-    /// volumes leaves it empty.
+    /// The volume is set to `apart` (independent) and has no standby copy, so it is left empty when
+    /// its task's other volumes fail over.
     Emptied,
     /// The volume belongs to a global service, which makes an empty one on each new node.
     PerNode,
@@ -50,8 +50,8 @@ pub enum Rescue {
     Stranded,
 }
 
-/// A service's constraint that another machine meets only if it has the same name, address or
-/// settings of the daemon.
+/// A service constraint that a replacement machine satisfies only if it has the same name, address
+/// or daemon settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {
     pub service: String,

@@ -45,7 +45,7 @@ pub trait Request: Into<ControlRequest> {
     type Response: Response;
 }
 
-/// Makes a struct and a variant of [`ControlRequest`] from each row `Name fields -> response;`.
+/// Generates a struct and a [`ControlRequest`] variant from each row `Name fields -> response;`.
 macro_rules! requests {
     ($($(#[$attr:meta])* $name:ident $(($id:ty))? $({ $($fields:tt)* })? -> $response:ty;)*) => {
         /// Any request, as it is sent.
@@ -103,11 +103,11 @@ macro_rules! request_struct {
 
 // The order of the rows is the order on the wire: append only.
 requests! {
-    /// The cluster object; keys and secrets are in it, so only managers may ask.
+    /// Returns the cluster object. It contains keys and secrets, so only managers may request it.
     GetCluster -> Cluster;
     /// Change settings, rotate tokens.
     UpdateCluster {
-        /// Version that the change was made from.
+        /// The version of the object that this update is based on.
         version: Version,
         spec: Box<ClusterSpec>,
         /// Make a new worker token.
@@ -116,25 +116,25 @@ requests! {
         rotate_manager_token: bool,
         /// Expiry of tokens that are rotated.
         token_expires_at: Option<Timestamp>,
-        /// Uses of tokens that are rotated.
+        /// How many times the rotated tokens may be used.
         token_uses: Option<u64>,
         rotate_unlock_key: bool,
         /// The user's own CA, to rotate to.
         signing_ca: Option<crate::cluster::RootCa>,
-        /// The user has received this key.
+        /// Confirms that the user has received this unlock key.
         received_unlock_key: Option<crate::cluster::UnlockKey>,
     } -> ();
-    /// All nodes, with the leader named.
+    /// Lists all nodes, and indicates which is the leader.
     ListNodes -> Vec<NodeView>;
     GetNode(NodeId) -> NodeView;
     /// Labels, availability, role.
     UpdateNode {
         id: NodeId,
-        /// Version that the change was made from.
+        /// The version of the object that this update is based on.
         version: Version,
         spec: Box<NodeSpec>,
     } -> ();
-    /// Forget a node that is down or, with `force`, any node.
+    /// Removes a node that is down or, with `force`, any node.
     RemoveNode {
         id: NodeId,
         /// Whether to remove the node even if it is up.
@@ -153,13 +153,14 @@ requests! {
     } -> ServiceId;
     UpdateService {
         id: ServiceId,
-        /// Version that the change was made from.
+        /// The version of the object that this update is based on.
         version: Version,
         /// The new spec; ignored for a rollback.
         spec: Box<ServiceSpec>,
         /// Return to the previous spec instead.
         rollback: bool,
-        /// Try the spec on this percentage of the requests, and replace no task yet.
+        /// Run the spec as a canary on this percentage of the requests, without replacing any task
+        /// yet.
         canary: Option<u8>,
         /// Refuse a second writer of a volume even where Docker's clients only get a warning, as in
         /// [`CreateService`]. A rollback then returns to the previous version, and undoes no
@@ -180,22 +181,24 @@ requests! {
         with_one_offs: bool,
     } -> Vec<Task>;
     GetTask(TaskId) -> Task;
-    /// Why tasks of a service are not where the user wants them.
+    /// Explains why a service's tasks are not in their desired state.
     ExplainService(ServiceId) -> Explanation;
     /// All volumes of the cluster.
     ListVolumes -> Vec<Volume>;
-    /// Forget a volume that no task uses.
+    /// Removes the record of a volume that no task uses.
     RemoveVolume {
         id: VolumeId,
     } -> ();
-    /// Start an operation on a volume's data. The caller follows it in the volume's status.
+    /// Starts an operation on a volume's data. The caller tracks its progress in the volume's
+    /// status.
     ReplaceVolumeData {
         volume_id: VolumeId,
         /// The caller chooses the id, so that a repeated request starts one operation.
         id: OperationId,
         source: DataSource,
-        /// `None`: the leader chooses. That is the node of the best copy for a failover, another
-        /// node that fits for a move, and otherwise the primary node if it answers.
+        /// The target node. With `None`, the leader chooses: for a failover, the node with the best
+        /// copy; for a move, another node that fits; otherwise the primary node, if it is
+        /// reachable.
         target: Option<NodeId>,
         /// The operator confirms that the primary node is switched off, which is required while it
         /// is unreachable.
@@ -246,17 +249,18 @@ requests! {
     } -> ();
     UpdateSecret {
         id: SecretId,
-        /// Version that the change was made from.
+        /// The version of the object that this update is based on.
         version: Version,
         spec: Box<SecretSpec>,
         data: Option<Redacted<Vec<u8>>>,
-        /// Changed data makes a new revision. Otherwise it is refused, as by Docker.
+        /// Whether changed data creates a new revision. If false, changed data is rejected, as in
+        /// Docker.
         new_revision: bool,
     } -> ();
     /// Remove a secret or config that no service uses.
     RemoveSecret {
         id: SecretId,
-        /// Also refuse if the rollback of an unfinished update needs it.
+        /// Also refuse if the secret would be needed to roll back an unfinished update.
         #[serde(default, with = "Added::<11, 51>")]
         is_strict: bool,
     } -> ();
@@ -289,7 +293,7 @@ requests! {
         kind: SecretKind,
         text: String,
     } -> SecretId;
-    /// The tasks in which a container has ended.
+    /// Lists the tasks that have had at least one container exit.
     ListRepairedTasks -> Vec<Task>;
     GetProgress(ServiceId) -> ServiceProgress;
     /// The stack with this name.
@@ -299,8 +303,8 @@ requests! {
         name: String,
         number: u64,
     } -> Vec<Item>;
-    /// Stores one of the [pieces](crate::stack::pieces) of a version. It has no effect yet, and
-    /// expires.
+    /// Uploads one of the [pieces](crate::stack::pieces) of a stack version. A staged piece has no
+    /// effect until the version is deployed, and expires otherwise.
     StageStack {
         name: String,
         id: DeploymentId,
@@ -308,10 +312,10 @@ requests! {
         first: u32,
         items: Vec<Item>,
     } -> ();
-    /// Checks a version and commits it. The leader then carries it out.
+    /// Validates a stack version and commits it. The leader then rolls it out.
     DeployStack {
         name: String,
-        /// Made by the caller, so that a repeated request makes one version.
+        /// The caller chooses the id, so that a repeated request creates only one version.
         id: DeploymentId,
         /// The stack's deployment when the caller began. If the stack has another deployment by
         /// now, this request is refused.
@@ -328,17 +332,17 @@ requests! {
         /// version that it restores.
         #[serde(default, with = "Added::<9, 301>")]
         release: Release,
-        /// The end of the logs of the builds that have made the images.
+        /// The tail of the logs of the builds that produced the images.
         #[serde(default, with = "Added::<9, 302>")]
         build_log: Option<Redacted<String>>,
         /// The compatibility mode (`dialect`) in which the file was read.
         #[serde(default, with = "crate::codec::Setting::<10, 11>")]
         dialect: crate::stack::Dialect,
-        /// Each new volume gets the newest backup that has its name, or its snapshot whose id
-        /// begins with one of these.
+        /// Restores each new volume from the newest backup with its name, or from its snapshot
+        /// whose id starts with one of these prefixes.
         #[serde(default, with = "crate::codec::Setting::<10, 363>")]
         from_backups: Option<Vec<String>>,
-        /// The lists of backups that earlier answers to this request have asked for.
+        /// The backup listings that the leader asked for in earlier responses to this request.
         #[serde(default, with = "Added::<10, 364>")]
         lists: crate::volume::earlier::EarlierLists,
         /// The paths that are uploaded bind mounts although the file does not say so. What tasks
@@ -351,8 +355,8 @@ requests! {
         /// `None` leaves the stored variables as they are.
         #[serde(default, with = "crate::codec::Setting::<10, 520>")]
         variables: Option<Box<crate::stack::variables::TakenVariables>>,
-        /// The losses that the user accepts, by kind and service. `None`: the client can't ask, so
-        /// only the losses that 0.3.0 refuses are refused.
+        /// The losses that the user accepts, by kind and service. `None` means that the client
+        /// can't prompt the user, so the leader refuses only the losses that version 0.3.0 refuses.
         #[serde(default, with = "Added::<11, 162>")]
         accepted_losses: Option<Vec<(crate::stack::LossKind, String)>>,
         /// See [`crate::stack::Deployment::volume_sharers`]. The leader sets it.
@@ -366,13 +370,13 @@ requests! {
         to: Option<u64>,
         options: DeployOptions,
         plan: bool,
-        /// Secrets get the data of that version back. A leader of 0.1.0 always does that.
+        /// Revert secrets to their data in that version. A 0.1.0 leader always does so.
         #[serde(default, with = "Added::<9, 251>")]
         restores_secrets: bool,
-        /// The services with data that go back too. A leader of 0.2.0 takes all of them back.
+        /// The services with data that are rolled back too. A 0.2.0 leader rolls back all of them.
         #[serde(default, with = "Added::<10, 243>")]
         included: Vec<String>,
-        /// The lists of backups that earlier answers to this request have asked for.
+        /// The backup listings that the leader asked for in earlier responses to this request.
         #[serde(default, with = "Added::<10, 965>")]
         lists: crate::volume::earlier::EarlierLists,
     } -> Deployed;
@@ -385,7 +389,7 @@ requests! {
     GetIssuers -> Issuers;
     /// Replaces the settings of certificates.
     SetAcmeSettings(Box<AcmeSettings>) -> ();
-    /// Makes the certificate of this host due now, and ends its back-off.
+    /// Schedules this host's certificate for immediate renewal, and resets its back-off.
     RenewCertificate(String) -> ();
     /// All routes, or those of one host together with their backends.
     ListRoutes {
@@ -394,7 +398,7 @@ requests! {
     /// Lets one node join within ten minutes. The cluster's two permanent tokens stay as they are.
     CreateJoinToken {
         role: crate::NodeRole,
-        /// Made by the caller, so that a repeated request makes one token.
+        /// The caller generates the secret, so that a repeated request creates only one token.
         secret: Redacted<String>,
     } -> ();
     /// Cancels the operation on a volume, unless it has switched to the new data already. If there
@@ -402,22 +406,22 @@ requests! {
     CancelVolumeOperation(VolumeId) -> ();
     UpdateVolume {
         id: VolumeId,
-        /// The policy that the change was made from. The volume's version would not do: each copy
-        /// changes it.
+        /// The policy that this update is based on. The volume's version can't be used to detect
+        /// conflicts, because every standby copy changes it.
         before: Box<VolumePolicy>,
         policy: Box<VolumePolicy>,
     } -> ();
-    /// Back a volume up now, by its policy. The caller follows that in the volume's status.
+    /// Backs up a volume now, by its policy. The caller tracks progress in the volume's status.
     BackUpVolume {
         volume_id: VolumeId,
         /// The caller chooses the id, so that a repeated request makes one backup.
         id: OperationId,
-        /// The present retention alone decides which of the earlier backups stay. Only for admins.
+        /// Only the current retention policy decides which earlier backups are kept. Admins only.
         #[serde(default, with = "crate::codec::Setting::<10, 343>")]
         applies_to_earlier: bool,
     } -> ();
-    /// Make a volume from a backup. If the restore fails, the volume stays closed and shows the
-    /// error until it is removed or the request is made again.
+    /// Creates a volume from a backup. If the restore fails, the volume stays unavailable and shows
+    /// the error until it is removed or the request is repeated.
     RestoreNewVolume {
         volume_id: VolumeId,
         id: OperationId,
@@ -427,14 +431,14 @@ requests! {
         repository: Repository,
         choice: BackupChoice,
     } -> ();
-    /// The credentials of a repository of volumes. They are for a manager's daemon, which never
-    /// shows them.
+    /// Returns the credentials of a volume backup repository. They are meant for a manager's
+    /// daemon, which never shows them to users.
     GetBackupCredentials(Repository) -> Credentials;
-    /// Say how the cluster's own state is backed up. `None` turns that off.
+    /// Sets the backup policy for the cluster's own state. `None` turns these backups off.
     SetClusterBackup(Option<Box<ClusterBackupPolicy>>) -> ();
-    /// Make a backup of the cluster's state due now. The leader's daemon makes it.
+    /// Schedules an immediate backup of the cluster's state. The leader's daemon performs it.
     BackUpCluster(OperationId) -> ();
-    /// The leader's daemon says how a backup of the cluster's state has ended.
+    /// The leader's daemon reports the result of a backup of the cluster's state.
     EndClusterBackup {
         id: OperationId,
         outcome: Result<MadeBackup, ReportedError>,
@@ -450,7 +454,7 @@ requests! {
         /// Whether their volumes are moved away first.
         move_volumes: bool,
     } -> Vec<ServicePlan>;
-    /// Predicts what the death of this node would cost.
+    /// Predicts the impact of losing this node.
     PlanNodeLoss(NodeId) -> NodeLoss;
     /// The receivers of alerts, without their keys, and with only the server of each URL.
     ListReceivers -> Vec<Receiver>;
@@ -461,7 +465,7 @@ requests! {
     } -> ();
     /// Removes the receiver with this name.
     RemoveReceiver(String) -> ();
-    /// Sends one test message to the receiver with this name, and fails unless it is taken.
+    /// Sends one test message to the named receiver, and fails unless the receiver accepts it.
     TestReceiver(String) -> ();
     /// The silences that have not ended.
     ListSilences -> Vec<Silence>;
@@ -473,11 +477,10 @@ requests! {
     } -> ();
     /// Removes the silence whose id begins with this text.
     RemoveSilence(String) -> ();
-    /// Says that somebody has seen the last failover of this volume, and of those that failed over
-    /// with it.
+    /// Acknowledges the last failover of this volume, and of the volumes that failed over with it.
     AcknowledgeFailover(VolumeId) -> ();
-    /// Choose backups, and begin to restore them. The caller follows that in the status of each
-    /// volume.
+    /// Selects backups and starts restoring them. The caller tracks progress in each volume's
+    /// status.
     RestoreVolumes {
         /// The caller chooses the id, so that a repeated request starts each restore once.
         id: OperationId,
@@ -486,7 +489,8 @@ requests! {
         /// repositories.
         repository: Repository,
         pick: Pick,
-        /// Later backups are left out. A whole second includes its fractions.
+        /// Backups after this time are ignored. A time in whole seconds includes all of that
+        /// second.
         until: Option<Timestamp>,
         /// `None`: the leader chooses.
         node_id: Option<NodeId>,
@@ -496,22 +500,22 @@ requests! {
         /// The operator accepts that the volumes of a task may not be crash-consistent with each
         /// other afterwards.
         force: bool,
-        /// The lists of backups that earlier answers to this request have asked for.
+        /// The backup listings that the leader asked for in earlier responses to this request.
         lists: Vec<BackupList>,
-        /// The time in the first answer that asked for `lists`. The lists may lack the backups that
-        /// ended after this time.
+        /// The time given in the first response that asked for `lists`. The listings may lack
+        /// backups that finished after this time.
         listed_at: Timestamp,
     } -> RestoreAnswer;
-    /// Run a restore test of the newest backup of a volume now. The caller follows that in the
+    /// Runs a restore test of a volume's newest backup now. The caller tracks progress in the
     /// volume's status.
     RehearseVolume {
         volume_id: VolumeId,
         /// The caller chooses the id, so that a repeated request makes one restore test.
         id: OperationId,
     } -> ();
-    /// Makes data on a node's disk the volume's. The caller follows that in the volume's status.
+    /// Adopts data on a node's disk for the volume. The caller tracks that in the volume's status.
     AdoptVolume {
-        /// If the cluster has no volume with this id, it gets one.
+        /// If the cluster has no volume with this id, the volume is created.
         volume_id: VolumeId,
         name: String,
         /// The caller chooses the id, so that a repeated request starts one operation.
@@ -527,48 +531,48 @@ requests! {
     /// The operator confirms that this unreachable node is switched off, so that no volume waits
     /// for the node to report the generation markers on its disk.
     DeclareNodeOff(NodeId) -> ();
-    /// Check the repository of a volume now. The caller follows that in the volume's status.
+    /// Checks a volume's repository now. The caller tracks progress in the volume's status.
     CheckRepository {
         volume_id: VolumeId,
         /// The caller chooses the id, so that a repeated request makes one check.
         id: OperationId,
     } -> ();
-    /// Make a check of the cluster's repository and a restore test of its backup due now. The
-    /// leader's daemon makes them.
+    /// Schedules an immediate check of the cluster's repository and a restore test of its backup.
+    /// The leader's daemon performs both.
     CheckClusterBackup(OperationId) -> ();
-    /// The leader's daemon says how a check of the cluster's repository has ended.
+    /// The leader's daemon reports the result of a check of the cluster's repository.
     EndClusterCheck {
         id: OperationId,
         /// The repository that was checked.
         location: String,
         outcome: Result<CheckOutcome, ReportedError>,
     } -> ();
-    /// The leader's daemon says how a restore test of the cluster's backup has ended.
+    /// The leader's daemon reports the result of a restore test of the cluster's backup.
     EndClusterRehearsal {
         id: OperationId,
         /// The repository that was read.
         location: String,
         outcome: Result<(), ReportedError>,
     } -> ();
-    /// What the user should know before a service gets this spec. Nothing is written.
+    /// Returns the warnings about applying this spec to a service. Nothing is written.
     ReviewService {
         spec: Box<ServiceSpec>,
-        /// The spec is an earlier one of the service.
+        /// Whether the spec is one of the service's earlier specs.
         rollback: bool,
     } -> Vec<String>;
-    /// Replaces keys that a former manager may have kept, and returns what is left for the user to
-    /// do. The keys of sites change with their next certificates, which the caller follows in
+    /// Replaces keys that a former manager may have kept, and returns the steps left for the user.
+    /// Site keys change when their next certificates are issued, which the caller can track in
     /// [`Certificate::exposed`].
     RotateCertificateKeys(KeyKind) -> Vec<String>;
-    /// What Traefik's labels would open and keep closed with these settings, once reviewed. Nothing
-    /// is written.
+    /// Lists the routes that Traefik labels would open or keep closed with these settings, once
+    /// reviewed. Nothing is written.
     PlanLabelRoutes {
         settings: Box<crate::route::traefik::TraefikSettings>,
     } -> Vec<crate::route::traefik::LabelRoute>;
     /// Whether a change may be made, and what the user should know about it. Nothing is written.
     ReviewChange {
         change: PlannedChange,
-        /// The user accepts what the change would be refused for.
+        /// The user accepts the risks for which the change would otherwise be refused.
         force: bool,
     } -> Review;
     /// The volumes that must be moved off this node before it is drained, because replicas are
@@ -579,25 +583,25 @@ requests! {
         /// The caller chooses the id, so that a repeated request makes one task.
         id: TaskId,
         service_id: ServiceId,
-        /// The replica whose volumes and placeholders it gets. `None`: the first.
+        /// The replica whose volumes and placeholders the task gets. `None` means the first.
         slot: Option<u64>,
         /// `None`: the leader chooses.
         node_id: Option<NodeId>,
         spec: Box<crate::task::one_off::OneOffSpec>,
     } -> ();
-    /// Stops a one-off task, and forgets it. One that is gone already is no error.
+    /// Stops a one-off task and deletes its record. Succeeds if the task no longer exists.
     RemoveOneOff(TaskId) -> ();
     /// Promotes the canary of the stack with this name. The leader then finishes the deployment.
     PromoteStack(String) -> ();
-    /// Has the unfinished deployment of the stack with this name go back.
+    /// Rolls back the unfinished deployment of the stack with this name.
     AbortStack(String) -> ();
     /// The ingress nodes, and which of them are in service.
     GetEntrance -> IngressNodesView;
     ChangeEntrance(Box<IngressNodesChange>) -> ();
-    /// Takes a node out of service. The caller repeats the request until the node may go.
+    /// Takes an ingress node out of service. The caller repeats this until the node may leave.
     LeaveEntrance {
         node_id: NodeId,
-        /// How long the node stays out of service once it may go, unless its daemon restarts.
+        /// How long the node stays out of service once it may leave, unless its daemon restarts.
         hold: std::time::Duration,
     } -> LeaveProgress;
     /// [`LeaveEntrance`] for the calling node, which may be a worker, and whose proxy is about to
@@ -607,13 +611,13 @@ requests! {
     GetDnsRecords -> crate::ingress::dns_name::RecordsView;
     /// Has the leader replace the addresses or the alias of a name with the cluster's records.
     AdoptDnsName(crate::route::Host) -> ();
-    /// Says what data this node holds, and what becomes of it if another machine takes its place.
+    /// Lists the data on this node, and what happens to it if another machine replaces the node.
     PlanReplacement(NodeId) -> Replacement;
-    /// For which platforms each of these images is built, and where, if the calling node leads the
-    /// builds.
+    /// Decides for which platforms and on which nodes each of these images is built, assuming that
+    /// the calling node coordinates the builds.
     PlanBuilds(Vec<WantedBuild>) -> Vec<BuildPlan>;
     ChangeAudit(crate::cluster::audit::AuditChange) -> ();
-    /// The daemon of a manager says that it has audit records, and what trouble it has with them.
+    /// A manager's daemon reports that it stores audit records, and any problem with them.
     ReportAudit(Option<crate::cluster::audit::AuditTrouble>) -> ();
     /// All identities, without the digests of their credentials.
     ListIdentities -> Vec<IdentityView>;
@@ -623,7 +627,7 @@ requests! {
         name: String,
         kind: IdentityKind,
         grants: Vec<Grant>,
-        /// `None`: the default for a token, and no end for others.
+        /// `None` means the default lifetime for a token, and no expiry for other kinds.
         lifetime: Option<std::time::Duration>,
         /// The invitation of a person, or the token.
         credential: Option<NewCredential>,
@@ -640,11 +644,11 @@ requests! {
     /// Removes an identity with its credentials.
     RemoveIdentity {
         name: String,
-        /// Any other kind of identity is refused.
+        /// If set, the request fails unless the identity is a token.
         only_token: bool,
     } -> ();
-    /// Trades an invitation for a certificate. The answer has only that credential. A manager asks
-    /// this as root, for a client that has not logged in yet.
+    /// Exchanges an invitation for a certificate. The response contains only that credential. A
+    /// manager sends this as root, on behalf of a client that has not logged in yet.
     RedeemInvitation {
         invitation: CredentialDigest,
         certificate: CredentialDigest,
@@ -653,8 +657,8 @@ requests! {
     } -> IdentityView;
     /// Stores the code of a link with which the caller logs a browser in.
     CreateBrowserLink(CredentialDigest) -> ();
-    /// Trades the code of a link for a session, which ends no later than the credential that has
-    /// made the link. A manager asks this as root, for a client that has not logged in yet.
+    /// Exchanges a link's code for a session, which expires no later than the credential that
+    /// created the link. A manager sends this as root, for a client that has not logged in yet.
     RedeemBrowserLink {
         link: CredentialDigest,
         session: CredentialDigest,
@@ -669,7 +673,7 @@ requests! {
     /// Succeeds if the caller may run commands in this task, copy its files and reach its ports.
     /// Nothing is written.
     MayEnter(TaskId) -> ();
-    /// The settings of the access port, and the ways to it.
+    /// Returns the access port's settings, and the addresses at which it is reachable.
     GetAccessPort -> crate::access::port::PortView;
     /// Opens the access port. A setting that is `None` stays as it was.
     OpenAccessPort {
@@ -682,9 +686,9 @@ requests! {
     } -> ();
     /// Closes the access port, and keeps its settings.
     CloseAccessPort -> ();
-    /// What admins have allowed stacks.
+    /// Lists the exceptions that admins have granted to stacks.
     ListAllowances -> Vec<crate::access::allowance::Allowance>;
-    /// Changes what some stacks are allowed, and returns what the admin should know about that.
+    /// Changes the exception for some stacks, and returns warnings for the admin.
     ChangeAllowance {
         stacks: crate::access::StackPattern,
         /// The entries to add to the exception. Each replaces an existing entry about the same
@@ -700,18 +704,18 @@ requests! {
         /// The caller chooses the id, so that a repeated request adds only one provider.
         id: crate::primitives::id::ProviderId,
         spec: Box<crate::access::oidc::ProviderSpec>,
-        /// A provider with this name, issuer and purpose gets the other settings, and keeps its
-        /// users.
+        /// If a provider with this name, issuer and purpose exists, update its other settings and
+        /// keep its users.
         replace: bool,
     } -> ();
     /// Removes a provider, and returns what the admin should know about that.
     RemoveProvider {
         name: String,
-        /// Its users are removed too. Otherwise it must have none.
+        /// Also remove the provider's users. Without this, the provider must have no users.
         force: bool,
     } -> Vec<String>;
-    /// Opens a session for the identity whose rule a token meets. A manager asks this as root, for
-    /// a client that has not logged in yet.
+    /// Opens a session for the identity whose rule matches a token. A manager sends this as root,
+    /// on behalf of a client that has not logged in yet.
     LogInByProvider {
         token: Box<crate::access::oidc::VerifiedToken>,
         /// Only the identity with this name is tried.
@@ -732,41 +736,41 @@ requests! {
     GetVariables(String) -> crate::stack::variables::VariablesView;
     /// Returns what the user should know about the edit.
     EditVariables(crate::stack::variables::VariableEdit) -> Vec<String>;
-    /// The names of the stack's secrets whose data has other fingerprints than these.
+    /// Returns the names of the stack's secrets whose data does not match these fingerprints.
     CompareSecrets {
         stack: String,
         fingerprints: Redacted<std::collections::BTreeMap<String, String>>,
     } -> Vec<String>;
-    /// Records that the data of a path, which tasks bind, is on this node. Nothing is copied.
+    /// Records that the data of a bind-mounted host path is on this node. Nothing is copied.
     AssignPath {
         path: String,
         node_id: NodeId,
         /// The node that had this data before, if several nodes have their own data at the path.
         from: Option<NodeId>,
     } -> ();
-    /// Says which of the machines with a node's key is that node.
+    /// Chooses which of several machines with the same node key acts as that node.
     ChooseMachine {
         node_id: NodeId,
         /// The chosen machine's address, or its id if another machine has the same address.
         machine: String,
     } -> ();
-    /// Takes a repository as it is now, however it differs from the cluster's record.
+    /// Accepts a repository's current content, even if it differs from the backup catalog.
     AcceptBackups {
         /// The volume whose backups are accepted. `None` means the backups of the cluster's state,
-        /// and also tells a restored cluster that it is the real one.
+        /// and also marks a restored cluster as production.
         volume_id: Option<VolumeId>,
     } -> ();
-    /// Whether the volumes that a service would make with this spec have backups. Nothing is
-    /// written, and the answer has only warnings and a halt.
+    /// Checks whether backups exist for the volumes that a service would create with this spec.
+    /// Nothing is written, and the response contains only warnings and a halt.
     ReviewNewVolumes {
         spec: Box<ServiceSpec>,
-        /// The lists of backups that earlier answers to this request have asked for.
+        /// The backup listings that the leader asked for in earlier responses to this request.
         lists: crate::volume::earlier::EarlierLists,
     } -> Deployed;
-    /// As [`RemoveStack`], unless services of the stack depend on each other. The leader then first
-    /// removes them in the reverse order, and the stack's unused networks, secrets and configs.
+    /// Like [`RemoveStack`], unless the stack's services depend on each other. The leader then
+    /// first removes them in reverse order, and the stack's unused networks, secrets and configs.
     TearDownStack(String) -> ();
-    /// Records that a deployment which has completed has broken a route. Rollbacks then skip it.
+    /// Records that a completed deployment broke a route. Rollbacks then skip that deployment.
     FailDeployment {
         stack: String,
         /// Nothing changes unless this is the stack's current deployment.

@@ -27,8 +27,8 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of items in one frame of a list that is sent to another node.
 pub const PAGE_ITEMS_MAX: usize = 500;
 
-/// A page that holds this many encoded bytes is closed, so that no frame passes the transport's
-/// bound.
+/// A page is closed once it reaches this many encoded bytes, so that no frame exceeds the
+/// transport's size limit.
 const PAGE_BYTES_TARGET: usize = 2 << 20;
 
 /// One frame of any response.
@@ -84,7 +84,7 @@ pub enum ControlResponse {
     Restores(Box<RestoreAnswer>),
     /// Part of a list of warnings.
     Warnings(Vec<String>),
-    /// Part of a list of what Traefik's labels open.
+    /// Part of a list of routes defined by Traefik labels.
     LabelRoutes(Vec<LabelRoute>),
     Review(Box<Review>),
     Entrance(Box<IngressNodesView>),
@@ -166,8 +166,8 @@ macro_rules! lists {
         })*
 
         impl ControlResponse {
-            /// Splits a list into frames that the transport takes. That encodes each item, so an
-            /// answer that stays in its process is not split.
+            /// Splits a list into frames that fit the transport's size limit. This encodes each
+            /// item, so a response that is consumed in the same process is not split.
             pub fn into_pages(self) -> Vec<Self> {
                 match self {
                     $(Self::$variant(items) => pages(items, Self::$variant),)*
@@ -279,7 +279,8 @@ fn pages<T: Serialize>(items: Vec<T>, page: fn(Vec<T>) -> ControlResponse) -> Ve
     let mut open = Vec::new();
     let mut bytes = 0;
     for item in items {
-        // An item that can't be encoded fails again, and is reported, when its page is sent.
+        // An encoding error is ignored here. It occurs again, and is reported, when the page is
+        // sent.
         bytes += codec::encode(&item).map_or(0, |encoded| encoded.len());
         open.push(item);
         if open.len() == PAGE_ITEMS_MAX || bytes >= PAGE_BYTES_TARGET {

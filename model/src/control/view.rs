@@ -10,7 +10,7 @@ use crate::task::Refusal;
 use crate::{Node, NodeId, Service, ServiceId, TaskId, Version};
 use serde::{Deserialize, Serialize};
 
-/// A network with its members. In lists only the object is filled in.
+/// A network with its members. In list responses, the members are left empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkView {
     pub network: Network,
@@ -67,7 +67,7 @@ pub struct ServiceView {
 pub struct Explanation {
     /// One line about the service, followed by the state of an unfinished update.
     pub summary: String,
-    /// Task by task; only those that are not where they should be, or have crashed lately.
+    /// One entry per task that is not in its desired state, or has crashed recently.
     pub tasks: Vec<TaskExplanation>,
 }
 
@@ -83,7 +83,7 @@ pub struct TaskExplanation {
     pub reason: String,
     /// A remedy for the user.
     pub fix: String,
-    /// Node by node, for a task without a node.
+    /// For a task without a node, why each node was rejected.
     pub nodes: Vec<NodeRefusal>,
     /// Whether the task serves again, and is listed only for its earlier crashes.
     pub recovered: bool,
@@ -103,7 +103,7 @@ pub struct RouteView {
     pub spec: RouteSpec,
     pub service_id: ServiceId,
     pub service_name: String,
-    /// Traefik's labels made the route.
+    /// Whether the route comes from Traefik labels.
     pub from_labels: bool,
     /// The route's certificate, without its keys and its chain.
     pub certificate: Option<Certificate>,
@@ -113,9 +113,9 @@ pub struct RouteView {
     pub backends: Vec<RouteBackend>,
     /// The sum over the proxies, since each of them started.
     pub counters: TaskCounters,
-    /// The requests a second, lately.
+    /// The recent request rate, per second.
     pub per_second: u64,
-    /// Sentences on what keeps the route from working.
+    /// User-facing descriptions of what prevents the route from working.
     pub problems: Vec<String>,
     #[serde(default, with = "Added::<9, 861>")]
     pub state: RouteState,
@@ -138,7 +138,7 @@ pub enum RouteState {
     Down,
     /// Its service is scaled to zero.
     Stopped,
-    /// A router of Traefik's labels keeps all requests from the service.
+    /// A router defined by Traefik labels blocks all requests to the service.
     Closed,
 }
 
@@ -149,6 +149,6 @@ pub struct RouteBackend {
     /// The task's name, such as `web.3`.
     pub name: String,
     pub node_name: String,
-    /// The requests of all routes of its service.
+    /// The task's request counts, summed over all routes of its service.
     pub counters: TaskCounters,
 }

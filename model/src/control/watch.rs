@@ -42,10 +42,11 @@ pub enum WatchStart {
     After(Version),
 }
 
-/// One frame of a watch. An object is sent as it is now, so several changes of it may be one event.
+/// One frame of a watch. An object is sent in its current state, so several changes may be
+/// coalesced into one event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchEvent {
-    /// The receiver must forget all objects. Those that exist follow.
+    /// The receiver must discard all objects. Events for all existing objects follow.
     Reset,
     /// A service without its history. It is also sent when one of its tasks changes, because its
     /// counts may have.

@@ -34,7 +34,7 @@ impl Algorithm {
     }
 }
 
-/// The name of some bytes: an algorithm and the lower-case hexadecimal hash.
+/// A content address: an algorithm and the lower-case hexadecimal hash.
 ///
 /// A value of this type is always well formed, so its hexadecimal part can be used as a file name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

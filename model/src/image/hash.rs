@@ -1,7 +1,7 @@
 //! Computing digests.
 //!
-//! Whole images pass through here. On a CPU without instructions for SHA-256, ring's assembly is
-//! much faster than the portable code of the crate `sha2`.
+//! Hashing, which must be fast because whole images are hashed. On a CPU without SHA-256
+//! instructions, ring's assembly is much faster than the portable code of the `sha2` crate.
 
 use crate::image::digest::{Algorithm, Digest};
 use ring::digest::{Context, SHA256, SHA512};

@@ -12,8 +12,8 @@ use std::str::FromStr;
 pub const PATH_CHARS_MAX: usize = 255;
 /// Maximum length of a tag.
 pub const TAG_CHARS_MAX: usize = 128;
-/// The start of an image name in a build. `ID@DIGEST` follows: an image in one of the client's OCI
-/// layouts.
+/// The prefix of an image name in a build that refers to one of the client's OCI layouts. It is
+/// followed by `ID@DIGEST`.
 pub const LAYOUT_SCHEME: &str = "oci-layout://";
 
 const DEFAULT_REGISTRY: &str = "docker.io";
@@ -69,7 +69,7 @@ impl Reference {
         Ok(reference)
     }
 
-    /// Like [`Self::parse`] without adding a tag: a bare repository stays one.
+    /// Like [`Self::parse`], but does not add the default tag to a bare repository name.
     ///
     /// # Errors
     /// [`ReferenceError`], in Docker's words.

@@ -1,8 +1,8 @@
 //! The images that belong to a stack, and the others that it may use. See
 //! docs/reference/deployer-images.md.
 //!
-//! What is built for a stack is named `stack.invalid/STACK/NAME`. No registry can have such a name,
-//! and no name belongs to two stacks.
+//! An image built for a stack is named `stack.invalid/STACK/NAME`. No registry can serve such a
+//! name, and no name belongs to two stacks.
 
 use crate::Timestamp;
 use crate::codec::Added;
@@ -11,20 +11,20 @@ use crate::image::reference::{Reference, ReferenceError};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The registry in the names of the images of stacks. RFC 6761 promises that it never has an
-/// address.
+/// The registry part of stack image names. RFC 6761 guarantees that it never resolves.
 pub const REGISTRY: &str = "stack.invalid";
 
-/// The field of an image's configuration with the stack that it was built for. The image's digests
-/// cover it, so knowing a digest does not help another stack to give the image one of its own
-/// names.
+/// The image configuration field that records which stack the image was built for. The image's
+/// digests cover this field, so another stack that knows a digest still can't tag the image as its
+/// own.
 pub const STACK_FIELD: &str = "shoal.stack";
 
-/// Follows the stack in the names of the images of [uploaded bind
-/// mounts](crate::storage::uploaded_mount).
+/// The path component after the stack in the image names of
+/// [uploaded bind mounts](crate::storage::uploaded_mount).
 pub(crate) const FILES_DIRECTORY: &str = "project.files/";
 
-/// Begins the name of a stack in hexadecimal digits. No stack has a dot in its name.
+/// The prefix of a hex-encoded stack name. It is unambiguous, because stack names never contain a
+/// dot.
 const ENCODED: &str = "hex.";
 
 /// The stack that a build is confined to.
@@ -55,7 +55,7 @@ pub struct StackImage {
     pub tagged: Option<Timestamp>,
 }
 
-/// What the builds for stacks have left on a node.
+/// The images and build cache entries that stack builds have left on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackHoldings {
     pub images: Vec<StackImage>,
@@ -65,7 +65,7 @@ pub struct StackHoldings {
     pub releases: Vec<ReleaseImage>,
 }
 
-/// An image that a service has had, whoever has made it and whatever its names are.
+/// An image that a service has used, regardless of who built it or what it is named.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReleaseImage {
     /// The name of the first service that has had the image.
@@ -76,7 +76,7 @@ pub struct ReleaseImage {
     pub image: StackImage,
 }
 
-/// The part of [`StackHoldings`] that the cluster has no use for at present.
+/// The part of [`StackHoldings`] that the cluster does not currently need.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackLeftovers {
     /// By [`StackImage::id`].
@@ -94,7 +94,7 @@ pub struct StackLeftovers {
 )]
 pub struct PatternError(String);
 
-/// The stack whose name this is. `None`: it is an ordinary name.
+/// The stack that this image name belongs to. `None` for an ordinary image name.
 pub fn stack_of(name: &Reference) -> Option<String> {
     let part = name.path().split('/').next().filter(|_| name.registry() == REGISTRY)?;
     let bytes = part.strip_prefix(ENCODED).and_then(|digits| hex::decode(digits).ok());
@@ -102,8 +102,8 @@ pub fn stack_of(name: &Reference) -> Option<String> {
     Some(decoded.filter(|stack| part_for(stack) == part).unwrap_or_else(|| part.to_owned()))
 }
 
-/// What stands for `stack` in the names of its images. That is its own name, unless no image could
-/// have it, as with `Shop` or `shop_`.
+/// The path component that represents `stack` in its image names. This is the stack's own name,
+/// unless that is not valid in an image name, like `Shop` or `shop_`.
 pub fn part_for(stack: &str) -> String {
     let is_stack = stack.starts_with(|first: char| first.is_ascii_alphanumeric())
         && stack.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
@@ -113,11 +113,11 @@ pub fn part_for(stack: &str) -> String {
     stack.to_owned()
 }
 
-/// The name that an image gets if it is built for `stack` as `name`. A name of that stack stays as
-/// it is.
+/// The name that an image gets if it is built for `stack` as `name`. A name that already belongs to
+/// that stack is unchanged.
 ///
 /// # Errors
-/// The result is not a name.
+/// The result is not a valid image name.
 pub fn name_in(stack: &str, name: &Reference) -> Result<Reference, ReferenceError> {
     if stack_of(name).as_deref() == Some(stack) {
         return Ok(name.clone());
@@ -130,17 +130,18 @@ pub fn name_in(stack: &str, name: &Reference) -> Result<Reference, ReferenceErro
     if stack_of(&own).as_deref() == Some(stack) { Ok(own) } else { Err(ReferenceError::Format) }
 }
 
-/// Reads the name of an image. `None`: the text is not a name, or a node could take it for the
-/// start of an id.
+/// Parses an image name. Returns `None` if the text is not a valid name, or a node could mistake it
+/// for an image id prefix.
 pub fn parse_unambiguous(text: &str) -> Option<Reference> {
     let digits = text.strip_prefix("sha256:").unwrap_or(text);
     let is_id = digits.bytes().all(|byte| byte.is_ascii_hexdigit()) || text.starts_with("sha512:");
     Reference::parse(text).ok().filter(|_| !is_id)
 }
 
-/// Whether `pattern` covers the repository of `name`. A pattern is a repository, or the start of
-/// one followed by `*`. Only a pattern that begins with [`REGISTRY`] covers the images of stacks.
-/// None covers uploaded bind mounts, which may hold passwords, and which a mount can write to.
+/// Whether `pattern` matches the repository of `name`. A pattern is a repository, or a prefix
+/// followed by `*`. Only a pattern that begins with [`REGISTRY`] matches stack images. No pattern
+/// matches the images of uploaded bind mounts, because they may contain passwords and a mount can
+/// write to them.
 pub fn matches(pattern: &str, name: &Reference) -> bool {
     let is_files = name.path().split_once('/').is_some_and(|it| it.1.starts_with(FILES_DIRECTORY));
     if stack_of(name).is_some() && (is_files || !pattern.starts_with(REGISTRY)) {
@@ -160,7 +161,7 @@ pub fn matches(pattern: &str, name: &Reference) -> bool {
 /// Checks a pattern for [`matches()`].
 ///
 /// # Errors
-/// It could never match, or has a tag or a digest.
+/// The pattern could never match, or has a tag or a digest.
 pub fn check_pattern(pattern: &str) -> Result<(), PatternError> {
     let example = pattern.strip_suffix('*').map_or(pattern.to_owned(), |start| format!("{start}x"));
     match Reference::parse_name(&example) {

@@ -15,10 +15,11 @@ use std::time::Duration;
 /// that it covers.
 pub const SECRET_LABEL: &str = "shoal.certificate";
 
-/// The top-level domains that no public CA certifies, and the only ones that the local CA can.
+/// The top-level domains for which no public CA issues certificates. The local CA issues
+/// certificates only for these.
 pub const PRIVATE_DOMAINS: [&str; 3] = ["localhost", "internal", "test"];
 
-/// The directory of Let's Encrypt.
+/// The ACME directory URL of Let's Encrypt.
 pub const DEFAULT_DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// Whether the local CA certifies this host.
@@ -26,13 +27,13 @@ pub fn is_private(host: &str) -> bool {
     host.rsplit('.').next().is_some_and(|top| PRIVATE_DOMAINS.contains(&top))
 }
 
-/// Whether a name in a certificate is good for `host`. A wildcard stands for exactly one label.
+/// Whether a name in a certificate is valid for `host`. A wildcard matches exactly one label.
 pub fn covers(name: &str, host: &str) -> bool {
     let parent = host.split_once('.').map(|(_, parent)| parent);
     name == host || name.strip_prefix("*.").is_some_and(|domain| Some(domain) == parent)
 }
 
-/// The certificate of one host of the routes, and the state of getting the next one.
+/// The certificate of one route host, and the state of its issuance or renewal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     pub id: CertificateId,
@@ -41,37 +42,39 @@ pub struct Certificate {
     pub name: String,
     /// Where the next certificate comes from.
     pub source: CertificateSource,
-    /// What is served. It stays until there is a successor, whatever else goes wrong.
+    /// The certificate that is being served. It is kept until it has a successor, whatever else
+    /// fails.
     pub issued: Option<Issued>,
     /// The order that is under way. A new leader continues it.
     pub order: Option<Order>,
-    /// The orders since a certificate last lived out a good part of its life. Each is counted
-    /// before it is sent.
+    /// The number of ACME orders since a certificate was last used for a good part of its lifetime.
+    /// Each order is counted before it is sent.
     pub orders: u32,
     pub ordered_at: Timestamp,
     pub trouble: Option<Trouble>,
-    /// Since when no route needs it. It is kept for a route that returns, but neither renewed nor
-    /// sent to nodes.
+    /// When the last route stopped using this certificate. It is kept in case a route needs it
+    /// again, but is neither renewed nor sent to nodes.
     pub unused_since: Option<Timestamp>,
-    /// DER of this host's certificates whose keys somebody else may have, oldest first and at most
-    /// [`EXPOSED_MAX`]. Each stays here until it has a successor and, if an ACME CA has issued it,
-    /// is revoked.
+    /// DER of this host's certificates whose keys may be compromised, oldest first and at most
+    /// [`EXPOSED_MAX`]. Each stays here until it has a successor and, if an ACME CA issued it, has
+    /// been revoked.
     #[serde(default, with = "Added::<9, 122>")]
     pub exposed: Vec<Vec<u8>>,
-    /// The ordered certificates that were served before `issued`, oldest first and fewer than
-    /// [`EXPOSED_MAX`]. Their keys are good until they expire, so a rotation revokes them too.
+    /// The ACME certificates that were served before `issued`, oldest first and fewer than
+    /// [`EXPOSED_MAX`]. Their keys remain usable until they expire, so a key rotation revokes them
+    /// too.
     #[serde(default, with = "Added::<9, 160>")]
     pub superseded: Vec<Superseded>,
-    /// The CA has refused for good to revoke one of the certificates of the last rotation.
+    /// The CA has permanently refused to revoke one of the certificates from the last key rotation.
     #[serde(default, with = "Added::<9, 161>")]
     pub has_unrevoked: bool,
-    /// What ingress nodes show until there is an `issued`.
+    /// The self-signed certificate that ingress nodes present until `issued` is set.
     #[serde(default, with = "Added::<9, 380>")]
     pub temporary: Option<Temporary>,
 }
 
-/// A certificate that is signed by its own key. It proves nothing, but a CDN that insists on HTTPS
-/// needs a handshake to pass the CA's challenge on.
+/// A self-signed certificate. It proves nothing, but a CDN that insists on HTTPS needs a TLS
+/// handshake in order to forward the CA's challenge.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Temporary {
     pub der: Vec<u8>,
@@ -100,13 +103,13 @@ pub enum KeyKind {
     LocalRoot,
 }
 
-/// How a host stands with its certificate.
+/// The status of a host's certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CertificateState {
     /// The first certificate is being ordered.
     Pending,
     Valid,
-    /// It is served while its successor is ordered.
+    /// The certificate is being served while its replacement is ordered.
     Renewing,
     /// The last attempt failed. An earlier certificate may still be served.
     Failing,
@@ -118,12 +121,12 @@ pub enum CertificateState {
 /// Where a certificate comes from.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CertificateSource {
-    /// The CA with this directory.
+    /// The ACME CA with this directory URL.
     Acme(String),
     Local,
     /// The secret with this name.
     Secret(String),
-    /// A copy of what is ordered for the wildcard with this name. It is not used below
+    /// A copy of the ACME certificate for the wildcard with this name. Not used below
     /// [`level::V0_2`].
     Wildcard(String),
 }
@@ -168,8 +171,8 @@ pub enum Challenge {
 /// Why a host has no certificate, or no new one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
-    /// The cause and the suggested fix, for people. It quotes CAs and hooks, so viewers don't get
-    /// it.
+    /// The cause and the suggested fix, for display. It quotes CAs and hooks, so it is hidden from
+    /// viewers.
     pub message: String,
     /// When the current series of failures began. `last_at` is the time of the last one that was
     /// recorded.
@@ -185,7 +188,8 @@ pub struct Trouble {
 pub struct Issuers {
     pub meta: Meta,
     pub settings: AcmeSettings,
-    /// When the settings last changed. Earlier failures say nothing about the new ones.
+    /// When the settings last changed. Failures before this time say nothing about the new
+    /// settings.
     pub changed_at: Timestamp,
     pub account: Option<Account>,
     /// The local CA, which is made when the first private name needs it.
@@ -197,18 +201,20 @@ pub struct Issuers {
 pub struct AcmeSettings {
     /// `None` stands for [`DEFAULT_DIRECTORY`].
     pub directory: Option<String>,
-    /// PEM of the roots that the directory's server may have, besides the machine's.
+    /// PEM of additional root certificates to trust for the ACME directory's server, besides the
+    /// machine's own.
     pub directory_roots: Option<String>,
     pub email: Option<String>,
     pub profile: Option<String>,
     /// The external account binding. Its key is in Base64.
     pub binding: Option<NamedKey>,
     pub dns: Option<DnsSettings>,
-    /// The leader does not fetch an HTTP challenge itself before it tells the CA.
+    /// Skips the leader's own fetch of an HTTP challenge before it asks the CA to validate the
+    /// challenge.
     pub skips_check: bool,
 }
 
-/// A key that its issuer knows by `id`, and that is in the secret with the name `secret`.
+/// A key that its issuer identifies by `id`, and that is stored in the secret named `secret`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NamedKey {
     pub id: String,
@@ -221,12 +227,12 @@ pub struct DnsSettings {
     pub provider: DnsProvider,
     /// The time that a record needs to reach all of the zone's servers.
     pub wait: Duration,
-    /// All names are proved this way, and not only wildcards.
+    /// Use DNS-01 for all names, not only for wildcards.
     pub is_for_all: bool,
 }
 
-/// Who writes records in the user's zones: those of DNS-01 and, unless it is a hook, those of the
-/// routes' names.
+/// The provider that writes records in the user's DNS zones: DNS-01 challenge records and, unless
+/// it is a hook, the records for route host names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DnsProvider {
     /// RFC 2136, at `HOST:PORT`, with a TSIG key in Base64.
@@ -269,7 +275,7 @@ pub struct Account {
     pub url: String,
     /// PKCS#8 DER of its key.
     pub key_der: Redacted<Vec<u8>>,
-    /// The address that the CA has.
+    /// The contact address that is registered with the CA.
     pub email: Option<String>,
 }
 
@@ -279,7 +285,7 @@ impl Certificate {
         self.issued.as_ref().filter(|_| self.unused_since.is_none())
     }
 
-    /// What ingress nodes show while there is nothing to serve.
+    /// The temporary certificate that ingress nodes present while there is no real one.
     pub fn served_temporary(&self) -> Option<&Temporary> {
         self.temporary.as_ref().filter(|_| self.issued.is_none() && self.unused_since.is_none())
     }
@@ -313,7 +319,8 @@ impl Certificate {
         }
     }
 
-    /// Serves `next` from now on, and remembers an ordered certificate that it replaces.
+    /// Serves `next` from now on. If the replaced certificate came from an ACME CA, records it as
+    /// superseded.
     pub fn supersede(&mut self, next: Issued, now: Timestamp) {
         let old = self.issued.take().filter(|old| matches!(old.source, CertificateSource::Acme(_)));
         if let Some(Issued { chain_der, not_after, .. }) = old {
@@ -337,7 +344,7 @@ impl Certificate {
         self.problem_and_quote(now).map(|(words, quote)| with_quote(&words, quote.reveal()))
     }
 
-    /// The two parts of [`Self::problem`]: Shoal's own words, and those that come from a CA or a
+    /// The two parts of [`Self::problem`]: Shoal's own message, and the text quoted from a CA or a
     /// hook.
     pub fn problem_and_quote(&self, now: Timestamp) -> Option<(String, Quote)> {
         let name = &self.name;
@@ -408,7 +415,8 @@ impl AcmeSettings {
 }
 
 impl DnsProvider {
-    /// Whether it can list and change any record, and not only answer DNS-01.
+    /// Whether the provider can list and change arbitrary records, rather than only answer DNS-01
+    /// challenges.
     pub fn keeps_records(&self) -> bool {
         !matches!(self, Self::Hook { .. })
     }

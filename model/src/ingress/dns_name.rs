@@ -1,9 +1,10 @@
-//! The names whose DNS records the leader keeps. See "DNS records" in `docs/reference/ingress.md`.
+//! The host names whose DNS records the leader manages. See "DNS records" in
+//! `docs/reference/ingress.md`.
 //!
-//! The store, and not the zone, says which records are the cluster's: an address is
-//! [claimed](DnsName::claimed) before the provider is asked to add it. So a leader may die at any
-//! moment, the zone needs no records that mark others, and whatever a second cluster has written is
-//! as foreign as a user's record.
+//! Record ownership is tracked in the store, not in the zone: an address is
+//! [claimed](DnsName::claimed) before the provider is asked to add it. As a result, a leader can
+//! safely die at any moment, and the zone needs no ownership marker records. Records written by a
+//! second cluster are treated as foreign, just like a user's records.
 
 use crate::ingress::certificate::covers;
 use crate::primitives::id::DnsNameId;
@@ -19,15 +20,15 @@ use std::time::Duration;
 /// The user's settings for the records of the routes' names.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordSettings {
-    /// While this is off, the provider is not asked, and all records stay as they are.
+    /// While this is off, the provider is not contacted, and all records stay as they are.
     pub is_enabled: bool,
     /// How long resolvers keep a record, unless the provider demands more.
     pub ttl: Duration,
-    /// How long a name keeps its records after its last route.
+    /// How long a name's records are kept after its last route is removed.
     pub keep: Duration,
-    /// Floating IPs take the place of the nodes' addresses of their family.
+    /// Publish floating IPs instead of the node addresses of the same IP family.
     pub uses_floating: bool,
-    /// Names that are left to the user. A wildcard stands for itself, and for the names that it
+    /// Names whose records the user manages. A wildcard entry matches itself and the names that it
     /// covers.
     pub ignored: BTreeSet<Host>,
 }
@@ -45,23 +46,23 @@ impl Default for RecordSettings {
 }
 
 impl RecordSettings {
-    /// Whether the leader sees to the records of this name, if a route has it.
+    /// Whether the leader manages this name's records when a route uses the name.
     pub fn manages(&self, name: &str) -> bool {
         self.is_enabled && can_have_records(name) && !self.ignores(name)
     }
 
-    /// Whether the user has taken this name for themselves.
+    /// Whether the user has excluded this name from automatic management.
     pub fn ignores(&self, name: &str) -> bool {
         self.ignored.iter().any(|ignored| covers(ignored.as_str(), name))
     }
 }
 
-/// Whether a zone could hold the name. Resolvers answer for `localhost` themselves.
+/// Whether a DNS zone could contain the name. Resolvers answer for `localhost` themselves.
 pub fn can_have_records(name: &str) -> bool {
     name.rsplit_once('.').is_some_and(|(_, top)| top != "localhost")
 }
 
-/// A user's change of the [`RecordSettings`]. What it does not name stays.
+/// A user's change to the [`RecordSettings`]. Settings that it omits are unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RecordChange {
     pub is_enabled: Option<bool>,
@@ -72,15 +73,15 @@ pub struct RecordChange {
     pub ignore_remove: BTreeSet<Host>,
 }
 
-/// One name of the routes, and what the leader knows of its records.
+/// One route host name, and the known state of its DNS records.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DnsName {
     pub id: DnsNameId,
     pub meta: Meta,
     /// As routes have it: `shop.example.com` or `*.example.com`.
     pub name: String,
-    /// The addresses whose records at this name are the cluster's, whether or not they exist now.
-    /// No others are touched.
+    /// The addresses whose records at this name the cluster owns, whether or not those records
+    /// exist now. Other records are never touched.
     pub claimed: BTreeSet<IpAddr>,
     /// The addresses in `claimed` that the name had when the leader last read or changed its
     /// records.
@@ -89,43 +90,44 @@ pub struct DnsName {
     /// before the first time, and while a change is under way, so that a new leader knows which
     /// names to check.
     pub followed: Option<Target>,
-    /// Until when resolvers may have cached a record that has been removed, or given another TTL.
+    /// For each record that was removed or given another TTL, the time until which resolvers may
+    /// still cache the old record.
     pub cached_until: BTreeMap<IpAddr, Timestamp>,
     /// When a name that did not resolve got its records.
     pub appeared_at: Timestamp,
     pub obstacle: Option<Obstacle>,
-    /// The user has asked for the obstacle to be replaced, and that is not done yet.
+    /// The user has asked to replace the conflicting records, and that is not done yet.
     pub is_adopting: bool,
     /// Why the last attempt has failed. It quotes the provider.
     pub failure: Option<Quote>,
-    /// Since when no route has the name.
+    /// When the last route stopped using the name.
     pub unused_since: Option<Timestamp>,
 }
 
 /// The records that each name should have.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Target {
-    /// If there is none, the records stay as they are.
+    /// If this is empty, the records stay as they are.
     pub addresses: BTreeSet<IpAddr>,
     /// No node with an IPv4 address is in service, so the `A` records stay as they are.
     pub keeps_ipv4: bool,
     pub ttl: Duration,
 }
 
-/// What keeps a name from being the cluster's alone.
+/// What prevents the cluster from being the sole owner of a name's records.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
     /// None of the provider's zones holds the name.
     NoZone,
     /// The first of the name's addresses that are not claimed.
     Addresses(Vec<IpAddr>),
-    /// The name is an alias (`CNAME`) of this one.
+    /// The name is an alias (`CNAME`) for the given name.
     Alias(String),
-    /// The name has no records, and this wildcard leads its clients elsewhere.
+    /// The name has no records of its own, and this wildcard record sends its clients elsewhere.
     Wildcard(String),
 }
 
-/// Words that follow the name, such as `has the CNAME cdn.example.net`.
+/// Formats a phrase that follows the name in a message, such as `has the CNAME cdn.example.net`.
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -140,21 +142,21 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// How a name stands with its records.
+/// The status of a name's DNS records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NameState {
-    /// The leader is about to look at its records, or to change them.
+    /// The leader is about to read or change the name's records.
     Pending,
     Published,
     /// It has no records, because there is no address to publish.
     Waiting,
-    /// It has other records, or a wildcard serves it.
+    /// The name has records that the cluster does not own, or a wildcard record serves it.
     Taken,
-    /// It is an alias of another name of the routes.
+    /// The name is an alias for another route host name.
     Alias,
-    /// No route has it, and its records are still kept.
+    /// No route uses the name, but its records are still kept.
     Unused,
-    /// None of the provider's zones holds it.
+    /// None of the provider's zones contains the name.
     Outside,
     Ignored,
     Failing,
@@ -167,9 +169,9 @@ pub struct RecordsView {
     pub settings: RecordSettings,
     /// The addresses that the names should have now.
     pub addresses: BTreeSet<IpAddr>,
-    /// Sentences on what keeps the records from doing their job.
+    /// User-facing descriptions of what prevents the records from working.
     pub warnings: Vec<String>,
-    /// By name. It is empty while the records are not enabled.
+    /// Sorted by name. Empty while record management is disabled.
     pub names: Vec<NameView>,
 }
 
@@ -179,7 +181,7 @@ pub struct NameView {
     pub name: String,
     pub state: NameState,
     pub published: BTreeSet<IpAddr>,
-    /// Shoal's own words on the state, which follow the name. It may be empty.
+    /// Shoal's own description of the state, as a phrase that follows the name. It may be empty.
     pub note: String,
     /// See [`DnsName::failure`].
     pub failure: Option<Quote>,

@@ -1,5 +1,5 @@
-//! Records in the user's public zones, as the managers read and write them. They are neither stored
-//! nor sent.
+//! Records in the user's public DNS zones, as the managers read and write them. These types are
+//! never persisted or sent between nodes.
 
 use std::fmt;
 use std::net::IpAddr;

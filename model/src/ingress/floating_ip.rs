@@ -1,4 +1,4 @@
-//! Floating IPs: what the store knows of each, and the leader's orders to nodes. See
+//! Floating IPs: their stored state, and the leader's instructions to nodes. See
 //! `docs/reference/ingress.md`.
 
 use crate::ingress::certificate::ApiAccess;
@@ -16,11 +16,11 @@ use std::time::Duration;
 /// The maximum number of floating IPs in a cluster.
 pub const FLOATING_ADDRESSES_MAX: usize = 8;
 
-/// The time between two orders to a node, while nothing changes.
+/// How often the leader resends its instructions to a node while nothing changes.
 pub const ORDER_PERIOD: Duration = Duration::from_secs(1);
 
 /// How long a node that hands an address over waits for its connections to end. A client that
-/// connects meanwhile tries again after one second and after three.
+/// connects meanwhile retries after one second, and again after three.
 pub const HAND_OVER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 const ORDER_DEADLINE: Duration = Duration::from_secs(4);
@@ -40,7 +40,7 @@ pub struct FloatingAddress {
     pub is_settled: bool,
     /// Earlier owners that may still have the address.
     pub former: BTreeSet<NodeId>,
-    /// The ingress nodes that could hold it, when they were last asked.
+    /// The ingress nodes that reported, when last asked, that they could take the address.
     pub able: BTreeSet<NodeId>,
     pub problem: Option<FloatingProblem>,
 }
@@ -61,7 +61,7 @@ impl FloatingAddress {
     }
 }
 
-/// What makes the packets of a floating IP arrive at its owner.
+/// The mechanism that routes a floating IP's packets to its owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mover {
     /// The owner announces the address on a link. Without an `interface`, the link is the one whose
@@ -83,7 +83,7 @@ impl Mover {
         }
     }
 
-    /// Whether a call of the leader moves the address.
+    /// Whether the leader moves the address by calling a provider.
     pub const fn is_provider(&self) -> bool {
         !matches!(self, Self::Link { .. })
     }
@@ -107,11 +107,11 @@ pub enum FloatingProblem {
         node_id: NodeId,
         obstacle: Obstacle,
     },
-    /// The last call of the provider has failed.
+    /// The last call to the provider has failed.
     Provider(Quote),
 }
 
-/// Why a node can't hold an address as it should.
+/// Why a node can't take or keep a floating IP.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Obstacle {
     /// Another machine on the link answers for the floating IP.
@@ -120,13 +120,13 @@ pub enum Obstacle {
     Configured,
     NoLink,
     LinkDown,
-    /// The kernel has refused, with these words.
+    /// The kernel has refused with this error message.
     Failed(Quote),
 }
 
 impl Obstacle {
-    /// Whether another machine answers for the address. That does not keep an owner from holding
-    /// it.
+    /// Whether another machine answers for the address. That does not prevent the owner from
+    /// keeping the address.
     pub const fn is_rival(&self) -> bool {
         matches!(self, Self::Rival(_))
     }
@@ -142,7 +142,8 @@ impl fmt::Display for Mac {
     }
 }
 
-/// All that a node is to do about floating IPs. It gives up any address that is not listed.
+/// A node's complete instructions about floating IPs. The node releases any address that is not
+/// listed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FloatingOrders {
     /// The version of the store that the orders were derived from.
@@ -169,7 +170,8 @@ pub enum AddressBinding {
 /// A node's part in a floating IP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
-    /// Like [`Self::StandBy`], and it asks the link whether another machine has the address.
+    /// Like [`Self::StandBy`], but the node also probes the link for another machine with the
+    /// address.
     Probe,
     /// The node does not have the address, and reports whether it could hold it.
     StandBy,
@@ -177,7 +179,8 @@ pub enum Role {
         /// An earlier owner may still have the address.
         is_contested: bool,
     },
-    /// The node holds new connections back, and answers the order once the open ones have ended.
+    /// The node holds off new connections, and responds to the leader once the open ones have
+    /// ended.
     HandOver,
     /// The node keeps the address until the provider has moved it.
     Keep,
@@ -193,10 +196,10 @@ impl Role {
     }
 }
 
-/// A node's answer to its orders: for each address, what is in the way, if anything is.
+/// A node's response to its instructions: for each address, the obstacle, if any.
 pub type FloatingReport = BTreeMap<IpAddr, Option<Obstacle>>;
 
-/// Gives a node its orders. It is sent only from feature level 9 on.
+/// Sends a node its floating IP instructions. Used only from feature level 9 on.
 #[derive(Debug)]
 pub struct HoldAddresses(pub FloatingOrders);
 
@@ -210,8 +213,8 @@ impl NodeQuery for HoldAddresses {
         ORDER_DEADLINE
     }
 
-    /// A node that was cut off must give its address up as soon as it can be reached, so nodes that
-    /// count as down get their orders too.
+    /// A node that was cut off must release its address as soon as it can be reached, so
+    /// instructions are also sent to nodes that are marked down.
     fn asks_down_node(&self) -> bool {
         true
     }
@@ -254,6 +257,6 @@ pub struct FloatingView {
     pub standby: Vec<String>,
     /// What is wrong, in Shoal's own words.
     pub problem: Option<String>,
-    /// What a provider or a node has said about `problem`.
+    /// The provider's or node's own error text for `problem`.
     pub quote: Quote,
 }

@@ -21,32 +21,33 @@ use std::time::Duration;
 /// The path at which a proxy tells a load balancer whether its node is in service.
 pub const READY_PATH: &str = "/.well-known/shoal/ready";
 
-/// The longest of the times in [`IngressNodesSettings`].
+/// The upper limit for the durations in [`IngressNodesSettings`].
 pub const WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 /// The longest time for which one request keeps a node out of service.
 pub const HOLD_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// How long a node stays out of service after it may go, unless the request says otherwise or its
-/// daemon restarts.
+/// How long a node stays out of service after it may leave, unless the request says otherwise or
+/// its daemon restarts.
 pub const HOLD_DEFAULT: Duration = Duration::from_secs(300);
 
-/// The single object with the ingress settings and the status of each ingress node. A cluster that
-/// has never used any of this has none.
+/// The single object with the ingress settings and the status of each ingress node. It does not
+/// exist in a cluster that has never used these features.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Entrance {
     pub meta: Meta,
     pub settings: IngressNodesSettings,
-    /// The public addresses that the operator has confirmed: for each node at most one of each
-    /// family. No two nodes have the same.
+    /// The public addresses that the operator has confirmed: at most one per IP family for each
+    /// node. No two nodes share an address.
     pub addresses: BTreeMap<NodeId, BTreeSet<IpAddr>>,
-    /// The nodes that run a proxy. It is empty while there is no route, and while nothing, such as
-    /// DNS records or a floating IP, depends on which nodes are in service.
+    /// The nodes that run a proxy. Empty while there is no route, and also while nothing (such as
+    /// DNS records or a floating IP) depends on which nodes are in service.
     pub members: BTreeMap<NodeId, Member>,
     /// The nodes that were asked to leave.
     pub departures: BTreeMap<NodeId, Departure>,
     pub floating: BTreeMap<IpAddr, FloatingAddress>,
-    /// The addresses that the user's own DNS records may name. An entry outlives its node.
+    /// The addresses that user-managed DNS records may point to. An entry is kept after its node is
+    /// removed.
     #[serde(default, with = "crate::codec::Added::<10, 820>")]
     pub known: BTreeMap<IpAddr, KnownAddress>,
 }
@@ -69,7 +70,8 @@ pub struct IngressNodesSettings {
     /// The longest time that a reboot, an upgrade or a removal waits for clients to move to other
     /// nodes.
     pub leave_timeout: Duration,
-    /// The time that a load balancer needs to notice a change of the answer at [`READY_PATH`].
+    /// The time that a load balancer needs to notice that the response at [`READY_PATH`] has
+    /// changed.
     pub balancer_delay: Duration,
     pub records: RecordSettings,
 }
@@ -94,16 +96,18 @@ pub struct Member {
     pub fault: Option<Fault>,
     /// When [`IngressNodeState::Recovering`] ends.
     pub steady_at: Timestamp,
-    /// How often it has failed in short succession. Each failure doubles the time of its recovery.
+    /// How often the node has failed in quick succession. Each failure doubles its recovery period.
     pub failures: u32,
     /// When the last of the failures that `failures` counts began.
     pub failed_at: Timestamp,
-    /// Other machines keep asking its proxy for [`READY_PATH`].
+    /// Whether other machines, such as load balancers, keep polling the node's proxy at
+    /// [`READY_PATH`].
     pub is_balanced: bool,
 }
 
-/// How fit a node is for clients, the fittest first. Only the nodes with the best status are in
-/// service, so a node that should be spared still serves while there is no better one.
+/// How suitable a node is for serving clients, best first. The nodes with the best status present
+/// are the ones in service, so a node that should be avoided still serves while there is no better
+/// one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename = "NodeStanding")]
 pub enum IngressNodeState {
@@ -116,7 +120,7 @@ pub enum IngressNodeState {
     Blocked,
     /// Its proxy serves, but is about to stop.
     Leaving,
-    /// It is never in service.
+    /// The node has failed, and is never put in service in this state.
     Failed,
 }
 
@@ -130,8 +134,7 @@ pub enum Fault {
     ProxyDown,
 }
 
-/// A request that a node stay out of service. It ends when the node's daemon has started anew, or
-/// at `until`.
+/// A request to keep a node out of service. It ends when the node's daemon restarts, or at `until`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Departure {
     pub since: Timestamp,
@@ -147,8 +150,8 @@ impl Entrance {
     /// The nodes that clients should go to, if only the `eligible` ones can be used, such as those
     /// with a confirmed IPv6 address.
     ///
-    /// An empty set means that none of them serves, or that the leader does not know yet. It must
-    /// never be published: whatever follows the set then stays as it is.
+    /// An empty set means that no eligible node is serving, or that the leader does not know yet.
+    /// An empty set must never be published: anything derived from the set is then left unchanged.
     pub fn in_service_among(&self, eligible: impl Fn(NodeId) -> bool) -> BTreeSet<NodeId> {
         let usable = || {
             let members = self.members.iter();
@@ -156,8 +159,8 @@ impl Entrance {
                 member.standing != IngressNodeState::Failed && eligible(**id)
             })
         };
-        // Of the nodes that leave, the last one stays. The others may have been switched off
-        // already.
+        // Among leaving nodes, prefer the one that began to leave last. The others may have been
+        // switched off already.
         let rank = |member: &Member| {
             let began_to_leave =
                 (member.standing == IngressNodeState::Leaving).then_some(member.since);
@@ -173,8 +176,8 @@ impl Entrance {
     }
 }
 
-/// A user's change of the [`Entrance`]. Each names only what it changes, so two of them never undo
-/// each other.
+/// A user's change to the [`Entrance`]. Each change specifies only the fields that it modifies, so
+/// two changes never undo each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "EntranceChange")]
 pub enum IngressNodesChange {
@@ -204,7 +207,7 @@ pub enum IngressNodesChange {
 pub enum Awaited {
     /// The leader has not checked the other nodes yet.
     Checks,
-    /// DNS records name the node, or resolvers may still have such records.
+    /// DNS records point to the node, or resolvers may still have such records cached.
     Records,
     FloatingAddress,
     LoadBalancer,
@@ -221,17 +224,17 @@ impl std::fmt::Display for Awaited {
     }
 }
 
-/// How far a node has come with leaving.
+/// A node's progress in leaving service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LeaveProgress {
-    /// No new client comes to it.
+    /// No new clients are sent to the node.
     Left,
-    /// The node may go after `time_left` at the latest.
+    /// The node may leave after `time_left` at the latest.
     Waiting { awaited: Awaited, time_left: Duration },
-    /// [`IngressNodesSettings::leave_timeout`] has passed. It may go, although clients may still
-    /// come.
+    /// [`IngressNodesSettings::leave_timeout`] has passed. The node may leave, although clients may
+    /// still connect to it.
     TimedOut(Awaited),
-    /// No other node can take its clients, so it may go at once.
+    /// No other node can take over the clients, so the node may leave immediately.
     Last,
 }
 
@@ -242,7 +245,7 @@ impl LeaveProgress {
     }
 }
 
-/// The ingress, as users see it. Only its quotes may hold a secret.
+/// The ingress, as users see it. Only its quoted error texts may contain a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "EntranceView")]
 pub struct IngressNodesView {
@@ -264,7 +267,7 @@ pub struct IngressNodeView {
     /// Set while it is drained or leaving.
     pub progress: Option<LeaveProgress>,
     pub departure: Option<Departure>,
-    /// It has returned from its last absence, and a load balancer has had the time to notice. The
+    /// The node is back after its last absence, and a load balancer has had time to notice. So the
     /// next node may leave.
     pub is_settled: bool,
 }

@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 
-/// Bytes of a piece. Only the last piece of a blob is shorter.
+/// The size of a piece, the unit in which blobs are transferred. Only the last piece of a blob is
+/// shorter.
 pub const PIECE_BYTES: u64 = 256 << 10;
 
 /// Maximum number of images that a node announces.
@@ -27,10 +28,11 @@ pub const NAMES_PER_IMAGE_MAX: usize = 32;
 /// Maximum number of platforms that are announced for one image.
 pub const PLATFORMS_PER_IMAGE_MAX: usize = 32;
 
-/// A node that has got nothing for this long is starved, and may be sent to the registry.
+/// A node that has received no data for this long counts as starved, and may be told to pull from
+/// the registry.
 pub const STARVED_AFTER_MS: u64 = 5_000;
 
-/// While any node has this label, names that only workers have given are not used.
+/// While any node has this label, image names that were assigned only on workers are ignored.
 pub const MANAGERS_ONLY_LABEL: &str = "shoal.images-from-managers-only";
 
 /// A worker with this label shares build steps with the managers, in both directions. Its images
@@ -50,38 +52,40 @@ impl Node {
 /// The first frame of [`crate::rpc::Method::Images`], from a node to the leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImageRequest {
-    /// The node's images. Another list follows at each change. The answers are [`ImageDirectives`].
+    /// Reports the node's images. The node sends a new list after every change. The responses are
+    /// [`ImageDirectives`].
     Announce(Vec<HeldImage>),
     /// Resolves a name to an image. The answer is an `Option<NameClaims>`.
     Resolve(Reference),
-    /// Repeated while the node gets an image. The answer is a [`DownloadPlan`].
+    /// Sent repeatedly while the node downloads an image. The response is a [`DownloadPlan`].
     Download(DownloadState),
-    /// May `peer` have this image, which has these tags on the asking node? The answer is a `bool`.
+    /// Asks whether `peer` may download this image, which has these tags on the requesting node.
+    /// The response is a `bool`.
     Permit {
         peer: NodeId,
         image: Digest,
         tags: Vec<Reference>,
-        /// The key that `peer` has shown.
+        /// The key that `peer` has presented.
         key: Option<KeyDigest>,
     },
-    /// A manager lets every node have this image for a minute. The answer is `()`.
+    /// A manager allows every node to download this image for one minute. The response is `()`.
     Release(Digest),
     /// The other nodes that this one shares build steps with. The answer is a `Vec<ImagePeer>`.
     Builders,
-    /// What the services need of these images of the node, and of its volumes. The answer is
-    /// [`Needs`].
+    /// Asks which of these images, and which of the node's volumes, services still need. The
+    /// response is [`Needs`].
     Needs(Vec<HeldImage>),
     /// A manager asks whether the images of a service would survive the loss of a node. The answer
     /// is a [`SecondCopy`].
     SecondCopy(ServiceId),
-    /// A manager asks whether no registry has this image. The answer is an `Option<bool>`, which is
-    /// `None` if no node has it.
+    /// A manager asks whether this image exists only in the cluster and in no registry. The
+    /// response is an `Option<bool>`, which is `None` if no node has the image.
     IsHomeMade(Digest),
-    /// A manager asks for the architectures of the nodes. The answer is a `BTreeSet<String>`. A
-    /// leader below level 9 gives none.
+    /// A manager asks for the nodes' architectures. The response is a `BTreeSet<String>`. A leader
+    /// below level 9 does not respond.
     Architectures,
-    /// Asks which of the node's images and build caches of stacks can be removed. The answer is
-    /// [`crate::image::stack_images::StackLeftovers`]. A leader below level 9 gives none.
+    /// Asks which of the node's stack images and stack build caches can be removed. The response is
+    /// [`crate::image::stack_images::StackLeftovers`]. A leader below level 9 does not respond.
     Leftovers(StackHoldings),
 }
 
@@ -97,13 +101,13 @@ pub struct HeldImage {
     pub home_made: bool,
     /// The cluster brought the image to this node and it has no tag, so the cluster may remove it.
     pub borrowed: bool,
-    /// When each of `names` was given, by the node's clock. Zero: it is not known, or the name came
-    /// from elsewhere.
+    /// When each of `names` was assigned, by the node's clock. Zero if the time is unknown, or the
+    /// name was not assigned on this node.
     pub named_at: Vec<Timestamp>,
-    /// For an image with a tag, a digest of its layers and settings. Two imports of one archive
-    /// have the same.
+    /// For a tagged image, a digest of its layers and settings. Two imports of the same archive
+    /// have the same value.
     pub essence: Option<Digest>,
-    /// Set if the node can also pass the image on for other architectures than that of `pin`.
+    /// Set if the node can also serve the image for architectures other than that of `pin`.
     #[serde(default, with = "Added::<9, 580>")]
     pub index: Option<IndexPin>,
 }
@@ -142,7 +146,7 @@ pub struct IndexPin {
 }
 
 impl IndexPin {
-    /// Whether the image is at hand for this platform.
+    /// Whether the image is available for this platform.
     pub fn has(&self, platform: &Platform) -> bool {
         self.manifests.iter().any(|manifest| manifest.platform == *platform)
     }
@@ -159,13 +163,13 @@ pub enum Provenance {
     Copied,
 }
 
-/// The best claims to a name.
+/// The highest-priority candidate images for a name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NameClaims {
     pub rank: Priority,
-    /// One claim for each distinct image that has the name, with the name of a node that has that
-    /// image. More than one is a dispute. The claims of trusted nodes come first, the newest at
-    /// their head.
+    /// One entry for each distinct image that has the name, with the name of a node that has that
+    /// image. More than one entry means a conflict. Entries from trusted nodes come first, starting
+    /// with the newest.
     pub claims: Vec<(String, Pin)>,
     /// The latest [`HeldImage::named_at`] among the claims.
     pub newest: Timestamp,
@@ -176,7 +180,7 @@ pub struct NameClaims {
     pub index: Option<IndexPin>,
 }
 
-/// The weight of a claim to a name, the strongest first.
+/// The priority of a candidate image for a name, highest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename = "Rank")]
 pub enum Priority {
@@ -187,7 +191,7 @@ pub enum Priority {
     Copy,
 }
 
-/// The state of a node that is getting an image.
+/// The state of a node that is downloading an image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DownloadState {
     pub image: Digest,
@@ -209,7 +213,7 @@ pub enum RegistryUse {
     Fetching,
 }
 
-/// Where a node gets an image.
+/// Where a node downloads an image from.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DownloadPlan {
     pub sources: Vec<ImagePeer>,
@@ -237,16 +241,16 @@ pub struct ImagePeer {
 /// The instructions about images that the leader sends to a node periodically.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImageDirectives {
-    /// Borrowed images that the cluster can do without on this node, by [`Pin::digest`].
+    /// Images that the cluster copied to this node and no longer needs there, by [`Pin::digest`].
     pub idle: Vec<(Digest, Need)>,
-    /// Images of services that only one node has. This node is to get a copy.
+    /// Service images that exist on only one node. This node should fetch a second copy.
     pub spares: Vec<Reference>,
     /// `None`: the leader is too old to tell.
     pub needs: Option<Needs>,
 }
 
-/// What services need on one node, whether or not a container uses it now. Local commands don't
-/// clean it up.
+/// The images and volumes that services need on one node, whether or not a container uses them now.
+/// Local cleanup commands don't remove them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Needs {
     /// Images that a service runs or can roll back to, as its spec names them, each with the name
@@ -256,7 +260,7 @@ pub struct Needs {
     pub volumes: BTreeSet<String>,
 }
 
-/// Whether a service's images that no registry has are on at least two nodes.
+/// Whether each of a service's images that is in no registry exists on at least two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SecondCopy {
     /// The images are on two nodes, or a second copy would not help.
@@ -267,13 +271,13 @@ pub enum SecondCopy {
     Missing { image: Reference, holder: String, progress: CopyProgress },
 }
 
-/// How far the second copy of an image has come.
+/// The progress of making a second copy of an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CopyProgress {
     /// No other manager of the image's architecture is up.
     Impossible,
-    /// A manager is told to get the image, but has not begun. It never does if its disk is too
-    /// full.
+    /// A manager has been told to fetch the image, but has not started. It never starts if its disk
+    /// is too full.
     Ordered,
     Transferring,
 }
@@ -295,8 +299,8 @@ pub type PieceHash = [u8; 32];
 pub enum PeerRequest {
     /// Index, manifest and configuration. The answer is a `Vec<Vec<u8>>`.
     Documents(Digest),
-    /// The answers are lists of the pieces that the node has of these blobs, as it gets them:
-    /// `Vec<(Piece, PieceHash)>`.
+    /// Subscribes to the pieces of these blobs that the node has. As the node receives pieces, it
+    /// responds with lists of them: `Vec<(Piece, PieceHash)>`.
     Watch { image: Digest, blobs: Vec<Digest> },
     /// Asks for one piece, while a watch is open. The answer is a [`PieceReply`].
     Piece {

@@ -21,8 +21,8 @@ use std::sync::Arc;
 /// Maximum number of changes in one message; a larger update comes in several.
 pub const NET_CHANGES_PER_MESSAGE_MAX: usize = 2_000;
 
-/// Lower ports belong to services such as DNS. A worker's report never closes one of them to other
-/// nodes' containers.
+/// The lowest daemon port that is blocked for containers. Lower ports belong to services such as
+/// DNS, so a worker's report never blocks them for other nodes' containers.
 pub const GUARDED_PORT_MIN: u16 = 1_024;
 
 pub use crate::primitives::recorded_stack::STACK_LABEL;
@@ -32,21 +32,23 @@ pub use crate::primitives::recorded_stack::STACK_LABEL;
 pub enum NetFeedRequest {
     /// Opens the stream.
     Hello,
-    /// The node's kernel and its names match that version.
+    /// The node's kernel and its DNS names are configured according to this version.
     Applied {
         /// [`NetUpdate::version`].
         version: Version,
     },
     /// The state of the node's proxy has changed.
     Proxy(ProxyReport),
-    /// The peers that do not answer this node's probes have changed. A feed begins with none.
+    /// The set of peers that do not respond to this node's probes has changed. The set is empty
+    /// when a feed starts.
     Suspects(BTreeSet<NodeId>),
-    /// The answer to a [`NetFeedMessage::TrafficPoll`]. `None`: no proxy runs that could give one.
+    /// The response to a [`NetFeedMessage::TrafficPoll`]. `None` if no proxy is running.
     #[serde(rename = "Surveyed")]
     Polled(Option<crate::route::traffic_poll::TrafficPollAnswer>),
-    /// These tasks are out of rotation, and still have requests of the node's proxy. A feed begins
-    /// with none. The message precedes the [`Self::Applied`] that takes such a task out, and only a
-    /// leader that [asks](NetProxy::reports_draining) gets it.
+    /// These tasks are out of rotation, but still have open requests from the node's proxy. The set
+    /// is empty when a feed starts. This message precedes the [`Self::Applied`] that takes such a
+    /// task out of rotation, and is sent only to a leader that [asks](NetProxy::reports_draining)
+    /// for it.
     Draining(BTreeSet<TaskId>),
 }
 
@@ -179,7 +181,7 @@ impl NetRecord {
     }
 }
 
-/// A node of the mesh, the receiving node among them.
+/// A node in the mesh. The receiving node gets a record for itself too.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetNode {
     pub id: NodeId,
@@ -190,11 +192,12 @@ pub struct NetNode {
     pub next_key: Option<[u8; 32]>,
     /// The addresses at which the node's WireGuard listens, the likeliest first.
     pub addrs: Vec<SocketAddr>,
-    /// Every address that the node's machine has, and those that others see it under.
+    /// Every address of the node's machine, and the addresses at which other machines see it.
     pub machine_addrs: BTreeSet<IpAddr>,
     /// The node's addresses in the mesh.
     pub mesh: crate::network::MeshAddress,
-    /// Passes packets on between nodes that can't reach each other: it is a manager.
+    /// Whether the node relays packets between nodes that can't reach each other. True for
+    /// managers.
     pub relay: bool,
     /// The node's control port and bulk port, which containers must not reach.
     pub daemon_ports: BTreeSet<u16>,
@@ -203,13 +206,13 @@ pub struct NetNode {
     pub is_ingress: bool,
 }
 
-/// Where the daemon of a node listens. Every node gets this of every other, to keep its containers
-/// away.
+/// Where a node's daemon listens. Every node receives this record for every other node, so that it
+/// can block its containers' access to the daemons.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetDaemon {
     pub id: NodeId,
-    /// The addresses that the node reports. A receiver closes only the ports that it uses itself
-    /// there, because a worker can name any address.
+    /// The addresses that the node reports. At these addresses, the receiving node blocks only the
+    /// port numbers that its own daemon uses, because a worker can report any address.
     pub machine_addrs: BTreeSet<IpAddr>,
     /// The daemon's control, bulk and WireGuard ports, at the addresses that are known to be its
     /// own.
@@ -254,11 +257,11 @@ pub struct NetService {
     pub vips: Vec<ServiceVip>,
     /// Ports published on every node, with their numbers.
     pub ports: Vec<PortConfig>,
-    /// Ports that only the service's older tasks publish. They lead to the tasks that name them in
-    /// [`NetEndpoint::targets`].
+    /// Ports that only the service's older tasks publish. They are forwarded to the tasks that list
+    /// them in [`NetEndpoint::targets`].
     #[serde(default, with = "Added::<11, 100>")]
     pub former_ports: Vec<PortConfig>,
-    /// A node's behaviour when it has no managers.
+    /// What a node does when it loses contact with the managers.
     pub on_partition: OnPartition,
     /// The value of its [`STACK_LABEL`]; empty if it belongs to no stack.
     pub stack: String,
@@ -299,10 +302,11 @@ pub struct NetEndpoint {
     /// to stop.
     pub in_rotation: bool,
     /// Whether the endpoint is out of rotation only because the managers can't reach its node.
-    /// Other nodes may still reach it, so it takes connections if nothing else of its service does.
+    /// Other nodes may still reach it, so it gets connections if no other endpoint of its service
+    /// can take them.
     pub last_resort: bool,
-    /// The task runs and is not ready, but the name of its service leads to it while there is no
-    /// better one. Routes and published ports never do.
+    /// The task is running but not ready, and its service's DNS name resolves to it while there is
+    /// no better task. Routes and published ports never forward to it.
     #[serde(default, with = "Added::<10, 105>")]
     pub answers_unready: bool,
     /// The host name that a task answers to in its networks, at most 64 bytes; empty if it has
@@ -311,12 +315,12 @@ pub struct NetEndpoint {
     /// A task's [`crate::Task::version`], and otherwise 0.
     #[serde(default, with = "Added::<9, 284>")]
     pub version: u64,
-    /// Set if the task's node is lost, and the task will not go on even if that node returns. The
-    /// value says whether it stops on its own or may still be running.
+    /// Set if the task's node is lost, and the task will not resume even if that node returns. The
+    /// value says whether the task stops on its own or may still be running.
     #[serde(default, with = "Added::<10, 500>")]
     pub given_up: Option<OnPartition>,
-    /// When the task's previous container ended, if it had one. The next one has the same
-    /// addresses, but knows none of its connections.
+    /// When the task's previous container exited, if it had one. The next container has the same
+    /// addresses, but none of the previous container's connections.
     #[serde(default, with = "Added::<10, 501>")]
     pub last_exit_at: Option<crate::Timestamp>,
     /// Set if the task's ports or networks differ from its service's, as they do during an update.
@@ -325,7 +329,7 @@ pub struct NetEndpoint {
     pub targets: Option<TaskTargets>,
 }
 
-/// Where published ports lead in one task, by that task's own spec.
+/// The targets of published ports in one task, according to that task's own spec.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskTargets {
     /// At most one address of each family.
@@ -347,26 +351,28 @@ impl Indexed for NetEndpoint {
     }
 }
 
-/// A service that proxies send requests to. The nodes of its tasks let these in.
+/// A service that proxies send requests to. The nodes that run its tasks allow those requests in.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetRouted {
     pub id: ServiceId,
     pub name: String,
     /// The first network of each of its tasks, which is where proxies reach that task.
     pub networks: BTreeSet<NetworkId>,
-    /// The ready tasks of a version that is being tried. They are not in rotation.
+    /// The ready tasks of the canary version. They are not in rotation.
     pub canaries: BTreeSet<TaskId>,
     pub canary_percent: u8,
-    /// The TCP ports of its tasks that routes lead to or ask. Only
-    /// [ingress nodes](NetNode::is_ingress) may connect to them. `None` comes from a leader of
-    /// 0.1.0, which names neither: every node may then connect to every port.
+    /// The TCP ports of the service's tasks that routes forward to or query. Only
+    /// [ingress nodes](NetNode::is_ingress) may connect to them. `None` comes from a 0.1.0 leader,
+    /// which sends neither the ports nor the ingress nodes: every node may then connect to every
+    /// port.
     #[serde(default, with = "Added::<9, 101>")]
     pub ports: Option<BTreeSet<u16>>,
     /// The tasks that still take requests at a port that their route no longer names.
     #[serde(default, with = "Added::<9, 341>")]
     pub moved_ports: BTreeMap<TaskId, MovedPort>,
-    /// The [versions](crate::Task::version) whose tasks a release or a rollback is to replace. The
-    /// numbers alone don't tell, because a change that replaces no task also gets a new one.
+    /// The [versions](crate::Task::version) whose tasks a release or a rollback will replace. This
+    /// can't be derived from the version numbers alone, because a change that replaces no task also
+    /// gets a new number.
     #[serde(default, with = "Added::<10, 800>")]
     pub outdated_versions: BTreeSet<u64>,
 }
@@ -399,8 +405,8 @@ pub struct NetRoutes {
 }
 
 impl NetRoutes {
-    /// The names that the service which authenticates the requests of `route` may have. The first
-    /// that exists counts.
+    /// The candidate names of the service that authenticates the requests of `route`. The first
+    /// name that exists is used.
     pub fn auth_names(&self, route: &ProxyRoute) -> Vec<String> {
         let Some(auth) = &route.options.forward_auth else { return Vec::new() };
         let stack = route.options.labels.auth_stack.as_ref().unwrap_or(&self.stack);
@@ -409,7 +415,7 @@ impl NetRoutes {
     }
 }
 
-/// What proves that a proxy speaks for a host.
+/// The certificate and challenge data with which a proxy proves that it serves a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetSite {
     pub id: CertificateId,
@@ -428,11 +434,11 @@ pub struct ProxyRecords {
     pub sites: OrdMap<CertificateId, Arc<NetSite>>,
 }
 
-/// A node's complete view of the networks. A clone costs O(1), and comparing it with a changed one
-/// costs as much as the changes.
+/// A node's complete view of the networks. Cloning is O(1), and comparing it with a modified clone
+/// takes time proportional to the changes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NetState {
-    /// The store's version that it shows.
+    /// The store version that this state reflects.
     pub version: Version,
     #[serde(with = "ord_map")]
     pub nodes: OrdMap<NodeId, NetNode>,
@@ -518,8 +524,8 @@ impl NetState {
         }
     }
 
-    /// Takes one message of an update. The state is whole again once a message without `more` was
-    /// taken.
+    /// Applies one message of an update. The state is consistent again once a message without
+    /// `more` has been applied.
     pub fn take(&mut self, update: NetUpdate, first_of_update: bool) {
         if update.complete && first_of_update {
             *self = Self::default();

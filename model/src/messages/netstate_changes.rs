@@ -1,5 +1,5 @@
-//! What differs between two network states, so that a node's work follows a change and not the size
-//! of its networks.
+//! Diffs two network states, so that a node's work is proportional to the change and not to the
+//! size of its networks.
 
 use crate::ServiceId;
 use crate::codec::indexed_map::Indexed as _;
@@ -27,9 +27,9 @@ impl NetState {
             .collect()
     }
 
-    /// `before` and this state, each without the services and containers that are the same in both.
-    /// A service that stays keeps all its tasks, and so does any other that publishes one of its
-    /// ports.
+    /// Returns `before` and this state, each without the services and containers that are the same
+    /// in both. A service that is included keeps all its tasks, and so does any other service that
+    /// publishes one of its ports.
     ///
     /// `None` if something has changed that concerns all services, such as a node or a network.
     pub fn changed_parts(&self, before: &Self) -> Option<[Self; 2]> {
@@ -70,7 +70,8 @@ impl NetState {
     }
 }
 
-/// Adds the services that publish a port of one of `services` at other addresses, and so on.
+/// Adds to `services`, transitively, the services that publish one of their ports on other
+/// addresses.
 fn add_port_sharers(states: [&NetState; 2], services: &mut BTreeSet<ServiceId>) {
     let mut unseen = Vec::from_iter(services.iter().copied());
     let mut seen_ports = BTreeSet::new();

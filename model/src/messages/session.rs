@@ -29,10 +29,11 @@ pub enum NodeMessage {
         /// Names of the volumes that the node has.
         volumes: NodeVolumes,
     },
-    /// "I live." Sent every heartbeat period; answered by [`ManagerMessage::HeartbeatAck`], which
-    /// renews the lease.
+    /// Sent every heartbeat period to show that the node is alive. Answered by
+    /// [`ManagerMessage::HeartbeatAck`], which renews the lease.
     Heartbeat {
-        /// Counts up; the answer repeats it, so that the lease starts when the question was sent.
+        /// An increasing number that the acknowledgement echoes, so that the node can time the
+        /// lease from when it sent the heartbeat.
         sequence: u64,
     },
     /// States of tasks, at most [`STATUSES_PER_MESSAGE_MAX`].
@@ -65,15 +66,16 @@ pub enum NodeMessage {
     Present(u64),
 }
 
-/// The request of [`crate::rpc::Method::ProlongLease`]: a heartbeat on a stream of its own, for a
-/// node whose session is held up by a long message.
+/// The request of [`crate::rpc::Method::ProlongLease`]: a heartbeat on a separate stream, for a
+/// node whose session is blocked by a long message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProlongLease {
     pub session_id: SessionId,
 }
 
-/// The answer to [`ProlongLease`]. It may overtake the news that a task was replaced, so it only
-/// keeps alive what still lives. A lease that has ended begins again only in the session.
+/// The response to [`ProlongLease`]. It may arrive before a session message saying that a task was
+/// replaced, so it only extends a lease that is still valid. An expired lease can be renewed only
+/// through the session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseProlonged {
     /// Milliseconds from the request to the kill of [fenced](crate::primitives::fencing) tasks.
@@ -93,7 +95,7 @@ pub struct NodeVolumes {
 /// A message of the session from the leader to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ManagerMessage {
-    /// The session is open. It is sent again when one of its terms changes.
+    /// The session is open. This message is sent again when one of its parameters changes.
     Welcome {
         session_id: SessionId,
         /// Milliseconds between heartbeats.
@@ -105,7 +107,8 @@ pub enum ManagerMessage {
         /// [`crate::Cluster::slowdown`].
         slowdown: u32,
         /// Whether the cluster [closes the cloud's metadata service](crate::cluster::CloudMetadata)
-        /// to tasks. It stands here so that a node knows it before its first task.
+        /// to tasks. It is part of this message so that a node knows it before starting its first
+        /// task.
         #[serde(default, with = "crate::codec::Added::<9, 104>")]
         closes_cloud_metadata: bool,
     },
@@ -129,20 +132,22 @@ pub enum ManagerMessage {
     Closed(String),
     /// The node was removed from the cluster: it must stop running the cluster's tasks.
     Removed,
-    /// The hold is in the store: the lease lasts for [`HELD_LEASE`] from when the node sent it. The
-    /// node ends the hold once no container has that deadline any more.
+    /// The hold for a planned restart is in the store: the lease lasts for [`HELD_LEASE`] from when
+    /// the node sent its request. The node ends the hold once no container has that deadline any
+    /// more.
     Held,
-    /// The roots in the node's description are outdated: a new certificate brings the right ones.
-    /// Sent only during and after a rotation of the root.
+    /// The root certificates in the node's description are outdated, and renewing its certificate
+    /// will deliver the current ones. Sent only during and after a root rotation.
     Renew,
-    /// Answers [`NodeMessage::AwaitDrained`]: every node that is heard of routes by the stored
-    /// statuses of this node's tasks.
+    /// Answers [`NodeMessage::AwaitDrained`]: every reachable node has updated its routes to
+    /// reflect the stored statuses of this node's tasks.
     Drained,
-    /// Another machine calls with this node's key, so the leader wants proof that this one lives.
-    /// Sent only to a node that has named its [boot](NodeDescription::boot).
+    /// Another machine has connected with this node's key, so the leader wants proof that this
+    /// machine is alive. Sent only to a node that has reported its [boot](NodeDescription::boot)
+    /// id.
     RollCall(u64),
-    /// Another machine is this node, so this one must stop all that it does for the cluster. Sent
-    /// only to a node that has named its boot.
+    /// Another machine is acting as this node, so this machine must stop all cluster work. Sent
+    /// only to a node that has reported its boot id.
     Cloned,
 }
 
@@ -152,13 +157,14 @@ pub struct ManagerPeer {
     pub node_id: NodeId,
     /// The address of the manager's control port.
     pub addr: SocketAddr,
-    /// The key that it must show. `None`: its certificate is proof enough. Lists for nodes have
-    /// keys only while there are [former managers](crate::Cluster::former_managers), so that
-    /// otherwise nodes follow a restored backup to a new machine.
+    /// The key that the manager must present. `None` means that its certificate is sufficient.
+    /// Manager lists sent to nodes include keys only while there are
+    /// [former managers](crate::Cluster::former_managers), so that at other times nodes can connect
+    /// to a backup restored on a new machine.
     pub key: Option<KeyDigest>,
 }
 
-/// Leaves out the key, which would fill the lines of the log.
+/// Omits the key, which would clutter log lines.
 impl std::fmt::Debug for ManagerPeer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} at {}", self.node_id, self.addr)
@@ -178,8 +184,8 @@ pub struct AssignmentsMessage {
     pub changes: Vec<AssignmentChange>,
     /// More messages of the same set follow; unlisted tasks may only be removed after the last.
     pub more: bool,
-    /// The tasks that the node must neither start nor stop for the leader. Each message of a
-    /// complete set has this value, and it holds until the next set.
+    /// The tasks that the node must neither start nor stop on the leader's instruction. Every
+    /// message of a complete set carries this value, and it applies until the next complete set.
     #[serde(default, with = "crate::codec::Added::<9, 16>")]
     pub standstill: crate::storage::found::Standstill,
 }
@@ -187,7 +193,7 @@ pub struct AssignmentsMessage {
 /// Kind of an assignments message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AssignmentsKind {
-    /// Everything that the node must run; the rest must go.
+    /// Everything that the node must run. All other tasks must be removed.
     Complete,
     Incremental,
 }

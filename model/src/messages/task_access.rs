@@ -6,8 +6,8 @@ use crate::image::stack_images::BuildScope;
 use crate::{ContainerId, TaskId};
 use serde::{Deserialize, Serialize};
 
-/// Names the task of a container, as Docker does. Any image or client can set it, so it proves
-/// nothing.
+/// The container label with the task's id, as in Docker. Any image or client can set it, so it must
+/// not be trusted.
 pub const TASK_ID_LABEL: &str = "com.docker.swarm.task.id";
 
 /// The node answers with one `Result<(), RpcError>`. After that the call is a tunnel.
@@ -16,11 +16,11 @@ pub struct ReachRequest {
     /// The task to reach. [`Target::Builder`] has no task, and ignores this field.
     pub task_id: TaskId,
     pub target: Target,
-    /// Who has asked the manager: the name of a login, or `USER@NODE`. The node names them in its
-    /// events.
+    /// The user who made the request to the manager: a login name, or `USER@NODE`. The node records
+    /// this user in its events.
     pub author: String,
-    /// Narrows a tunnel to the API. The manager records the purpose and can't see the bytes, so the
-    /// node enforces it.
+    /// Restricts what an API tunnel may be used for. The manager records the purpose but can't see
+    /// the traffic, so the node enforces it.
     #[serde(default, with = "Setting::<9, 741>")]
     pub purpose: Option<Purpose>,
 }
@@ -60,12 +60,12 @@ pub enum Target {
     Api,
     /// A TCP port inside a container of the task.
     Port { container_id: ContainerId, port: u16 },
-    /// Docker's API, reduced to builds. Only a cluster of level 9 is sent this.
+    /// Docker's API, restricted to builds. Sent only in a cluster that has reached level 9.
     Builder,
     /// [`Self::Api`] for a caller who is not an admin: no exec may have more privileges than its
-    /// container. Only a node of level 9 is sent this.
+    /// container. Sent only to a node that supports level 9.
     UnprivilegedApi,
-    /// [`Self::Builder`] for the builds of one stack. A node that could not confine them can't read
-    /// this.
+    /// [`Self::Builder`] for the builds of one stack. A node that is too old to confine such builds
+    /// can't decode this variant.
     StackBuilder(BuildScope),
 }

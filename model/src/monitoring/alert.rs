@@ -1,4 +1,4 @@
-//! Receivers of alerts, what each has been told, and silences. See `docs/reference/alerts.md`.
+//! Alert receivers, their delivery state, and silences. See `docs/reference/alerts.md`.
 
 use crate::codec::Setting;
 use crate::monitoring::condition::{Condition, ConditionKind, Severity};
@@ -8,7 +8,7 @@ use crate::{Author, Meta, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A server that is told when conditions begin and end.
+/// A server that is notified when conditions start and end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receiver {
     pub id: ReceiverId,
@@ -18,26 +18,26 @@ pub struct Receiver {
     pub outbox: Outbox,
 }
 
-/// What the user says about a receiver.
+/// The user's settings for a receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReceiverSpec {
     pub name: String,
-    /// The receiver's URL. Whoever knows it can write to the user's chat, so lists have only its
+    /// The receiver's URL. Anyone who knows it can post to the user's chat, so lists show only its
     /// scheme, host and port.
     pub url: Redacted<String>,
     /// Signs the requests. Empty in lists.
     pub key: Redacted<Vec<u8>>,
     pub form: Form,
-    /// What messages call this cluster. `None`: "Shoal" in titles, and the beginning of its id in
-    /// fields for programs.
+    /// The cluster's name in messages. With `None`, titles use "Shoal", and machine-readable fields
+    /// use a prefix of the cluster id.
     pub cluster: Option<String>,
     /// Conditions below this severity are not sent.
     pub severity: Severity,
     /// How long a change must last before it is sent. For [`Form::Heartbeat`], the time between two
     /// requests.
     pub period: Duration,
-    /// Whether alerts have the [quotes](Condition::quote) of their conditions, which may hold
-    /// passwords.
+    /// Whether alerts include the [quotes](Condition::quote) (log excerpts) of their conditions,
+    /// which may contain passwords.
     #[serde(default, with = "Setting::<9, 121>")]
     pub gets_quotes: bool,
 }
@@ -54,40 +54,41 @@ pub enum Form {
     Heartbeat,
 }
 
-/// What a receiver knows, and the messages on their way there. For serde it keeps the names that
-/// the frozen formats list.
+/// A receiver's delivery state: what it has been told, and the messages queued for it. The serde
+/// names stay as listed in the frozen formats.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename = "Ledger")]
 pub struct Outbox {
-    /// The conditions that the receiver believes to be active once it has taken all of `queue`.
+    /// The conditions that the receiver will consider active once all of `queue` has been
+    /// delivered.
     #[serde(rename = "told")]
     pub announced: Vec<Condition>,
-    /// Oldest first. A message is stored before it is sent, and removed once the receiver has taken
-    /// it.
+    /// Oldest first. A message is stored before it is sent, and removed once the receiver has
+    /// accepted it.
     pub queue: Vec<Message>,
-    /// When the receiver last took a message.
+    /// When the receiver last accepted a message.
     pub delivered_at: Option<Timestamp>,
     /// Set while requests fail.
     pub trouble: Option<Trouble>,
 }
 
-/// Why a receiver does not take its requests.
+/// Why deliveries to a receiver are failing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
     /// When the current series of failures began.
     pub since: Timestamp,
-    /// The last failure, for people. It holds neither the URL's path nor anything that the server
-    /// has said.
+    /// The last failure, for display. It contains neither the URL's path nor any part of the
+    /// server's response.
     pub message: String,
 }
 
 /// Changes that are sent in one request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
-    /// The same in every attempt, by any leader.
+    /// The message id. It stays the same across retries and leader changes.
     pub id: MessageId,
     pub at: Timestamp,
-    /// The gravest first, and ends last. Empty in a test.
+    /// Most severe first, with resolved conditions last. Empty in a test message.
     pub alerts: Vec<Alert>,
 }
 
@@ -102,7 +103,7 @@ pub struct Alert {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Transition {
     Began,
-    /// Its severity has risen above the one that the receiver knows.
+    /// The condition's severity has risen above the severity last sent to the receiver.
     Worsened {
         from: Severity,
     },
@@ -133,7 +134,7 @@ pub struct SilenceSpec {
 }
 
 impl SilenceSpec {
-    /// Whether the condition has the kind and the subject.
+    /// Whether the condition matches the silence's kind and subject.
     pub fn covers(&self, condition: &Condition) -> bool {
         let mut names = std::iter::once(&condition.name).chain(&condition.stack);
         let is_named = |pattern: &String| match pattern.strip_suffix('*') {

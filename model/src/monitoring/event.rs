@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Names the service of a container's or a task's event.
+/// The attribute with the service's name in a container's or a task's event.
 pub const SERVICE_NAME_LABEL: &str = "com.docker.swarm.service.name";
 /// The attribute with the service's id in a container's or a task's event.
 pub const SERVICE_ID_LABEL: &str = "com.docker.swarm.service.id";
-/// Names the node of a task's or a volume's event.
+/// The attribute with the node's id in a task's or a volume's event.
 pub const NODE_ID_LABEL: &str = "com.docker.swarm.node.id";
 
 /// Kind of object that an event is about.
@@ -90,8 +90,8 @@ pub struct Event {
     pub attributes: BTreeMap<String, String>,
     pub time: Timestamp,
     pub scope: Scope,
-    /// The user who has asked for it: the name of a login, or `USER@NODE`. `None` if Shoal or a
-    /// program has caused it.
+    /// The user who caused the event: a login name, or `USER@NODE`. `None` if Shoal or a program
+    /// caused it.
     pub author: Option<Arc<str>>,
 }
 
@@ -149,7 +149,7 @@ impl Event {
         Self { author, ..self }
     }
 
-    /// Whether Docker's filters let this event through: any value within a key, all keys.
+    /// Whether the event passes Docker's filters: for every key, at least one value must match.
     pub fn matches(&self, filters: &BTreeMap<String, Vec<String>>) -> bool {
         filters.iter().all(|(key, values)| values.is_empty() || self.matches_one(key, values))
     }

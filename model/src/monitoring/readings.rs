@@ -1,5 +1,5 @@
-//! What nodes have measured of their memory. Each manager asks for it and keeps it to itself, so it
-//! is never written to Raft. See docs/reference/capacity.md.
+//! The nodes' memory measurements. Each manager requests them and keeps them locally, so they are
+//! never written to Raft. See docs/reference/capacity.md.
 
 use crate::rpc::query::NodeQuery;
 use crate::rpc::{Method, RpcError};
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// No amount is believed beyond 64 TiB, so that sums of them can't overflow.
+/// Reported amounts are capped at 64 TiB, so that their sums can't overflow.
 const BYTES_MAX: i64 = 1 << 46;
 
 /// The maximum number of tasks of one reading.
@@ -19,7 +19,7 @@ const TASKS_MAX: usize = 10_000;
 pub const BUILDS_MAX: usize = 128;
 const NAME_BYTES_MAX: usize = 512;
 
-/// All that a manager has measured.
+/// All memory readings that one manager has collected.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Readings {
     /// The last reading of each node that is not down.
@@ -32,7 +32,7 @@ pub struct Readings {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryReading {
     pub total_bytes: i64,
-    /// What programs could still get, including the caches that the kernel would drop.
+    /// The memory still available to programs, including the caches that the kernel would drop.
     pub available_bytes: i64,
     pub tasks: BTreeMap<TaskId, TaskMemory>,
     /// The bytes that the node's latest builds have needed, by the repository of their image.

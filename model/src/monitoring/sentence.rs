@@ -1,7 +1,8 @@
 //! Messages for people that store object names separately from the surrounding text.
 //!
-//! A rule does not know who will read its text. It builds a [`Sentence`], from which a manager
-//! later leaves out the names that the reader may not see. See docs/explanations/access.md.
+//! Code that produces a message does not know who will read it. So it builds a [`Sentence`], from
+//! which a manager later removes the names that the reader may not see. See
+//! docs/explanations/access.md.
 
 use crate::primitives::error::printable;
 use crate::{Service, Task, Volume};
@@ -10,14 +11,16 @@ use std::fmt;
 
 /// Like `format!`, but it makes a [`Sentence`], and each placeholder must be listed by its name.
 ///
-/// A value is a [`ToSentence`]. A `String` is none, because nothing shows what it names.
+/// Each value must implement [`ToSentence`]. `String` does not, because a plain string does not say
+/// which objects it names.
 #[macro_export]
 macro_rules! sentence {
     (@value $name:ident) => { $name };
     (@value $name:ident $value:expr) => { $value };
     ($template:literal $(, $name:ident $(= $value:expr)?)+ $(,)?) => {{
         use $crate::monitoring::sentence::ToSentence as _;
-        // The compiler compares the placeholders with the values. `concat!` forbids captures.
+        // This makes the compiler check the placeholders against the values. `concat!` disables
+        // implicit captures.
         let _checked = || format!(concat!($template) $(, $name = "")+);
         $crate::monitoring::sentence::Sentence::fill(
             $template,
@@ -26,7 +29,7 @@ macro_rules! sentence {
     }};
 }
 
-/// A text, or a part of one, that can be worded for each reader. `Display` writes all of it.
+/// A text, or part of one, that can be redacted for each reader. `Display` writes it unredacted.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Sentence {
     phrases: Vec<Phrase>,
@@ -48,11 +51,12 @@ pub enum PhraseKind {
     Owned { stack: Option<String> },
     /// A name whose object has to be looked up, such as one that a spec refers to.
     Name,
-    /// A finished text whose objects are unknown. It can only be searched for names.
+    /// Already formatted text that may name unknown objects. Names in it can be found only by
+    /// searching the text.
     Unmarked,
 }
 
-/// A value that can stand in a sentence. An object stands there with its name.
+/// A value that can be inserted into a sentence. An object is represented by its name.
 pub trait ToSentence {
     /// The value as a part of a sentence.
     fn to_sentence(&self) -> Sentence;
@@ -69,12 +73,12 @@ impl Sentence {
         Self::of(text.to_string(), PhraseKind::Owned { stack: stack.map(str::to_owned) })
     }
 
-    /// The name of an object that is not at hand.
+    /// The name of an object that the caller has not looked up.
     pub fn name(text: &str) -> Self {
         Self::of(text.to_owned(), PhraseKind::Name)
     }
 
-    /// A finished text whose objects are unknown.
+    /// Already formatted text that may name unknown objects.
     pub fn unmarked(text: impl fmt::Display) -> Self {
         Self::of(text.to_string(), PhraseKind::Unmarked)
     }
@@ -116,7 +120,7 @@ impl Sentence {
         self.phrases.is_empty()
     }
 
-    /// The sentence whose text is what [`printable`] makes of this one's.
+    /// Applies [`printable`] to the sentence's text.
     #[must_use]
     pub fn printable(&self, chars_max: usize) -> Self {
         let whole = self.to_string();
@@ -127,7 +131,8 @@ impl Sentence {
         for phrase in &self.phrases {
             let length = phrase.text.chars().count();
             let text: String = letters.by_ref().take(length).flatten().collect();
-            // Half a name can't be looked up, so only those who see everything may read it.
+            // A truncated name can't be looked up, so only readers who may see everything get to
+            // read it.
             let is_cut = phrase.kind == PhraseKind::Name && text != phrase.text;
             let kind = if is_cut { PhraseKind::Owned { stack: None } } else { phrase.kind.clone() };
             bounded.push(text, kind);

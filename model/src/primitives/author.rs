@@ -5,7 +5,7 @@ use crate::{IdentityId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The user behind a Raft entry. One with a login is shown by its name, and any other as
+/// The user who caused a Raft entry. A logged-in user is shown by login name, and any other as
 /// `USER@NODE`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Author {
@@ -17,8 +17,8 @@ pub struct Author {
     /// The name that the node had at the time. Empty for a login, whose name means the same on
     /// every node.
     pub node_name: String,
-    /// The identity of a user who is no admin. What the leader does for it later is held to its
-    /// rights at that time.
+    /// The user's identity, if the user is not an admin. Whatever the leader later does on this
+    /// user's behalf is limited by the user's permissions at that later time.
     #[serde(default, with = "Added::<9, 800>")]
     pub deployer: Option<IdentityId>,
 }

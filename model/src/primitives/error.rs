@@ -3,15 +3,15 @@
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 
-/// An error that has crossed the network or was stored. Only its message is left, and its bytes are
-/// those of a string.
+/// An error that was sent over the network or stored. Only its message remains, and it is encoded
+/// as a plain string.
 ///
-/// A function that fails on this node has an error type of its own.
+/// Errors that occur locally use their own error types instead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(transparent)]
 #[error("{message}")]
 pub struct ReportedError {
-    /// If another node has sent it, it must be bounded before it is stored or shown.
+    /// A message from another node must be truncated before it is stored or shown.
     pub message: String,
 }
 
@@ -43,8 +43,8 @@ pub fn chain(err: &dyn Error) -> String {
     text
 }
 
-/// Returns the beginning of an untrusted text, on one line and without anything that a terminal
-/// takes for a command.
+/// Truncates an untrusted text and makes it a single line, free of anything that a terminal would
+/// interpret as a control sequence.
 pub fn printable(text: &str, chars_max: usize) -> String {
     let harmless = |letter: char| if is_command(letter) { ' ' } else { letter };
     text.trim().chars().take(chars_max).map(harmless).collect()

@@ -1,5 +1,5 @@
-//! The times of fencing: how a task with `--on-partition stop` ends when its node loses the
-//! managers.
+//! Fencing timeouts: how a task with `--on-partition stop` is stopped when its node loses contact
+//! with the managers.
 //!
 //! Each answered heartbeat gives the node a deadline. Shortly before it the task gets its stop
 //! signal, and at the deadline it is killed. Its replacement starts [`MARGIN`] later. See
@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-/// From the last answered heartbeat to the kill, unless the cluster has another setting.
+/// The default time from the last acknowledged heartbeat until a fenced task is killed.
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(15);
 
 /// A fenced task may overrun its deadline by this much before its replacement starts.
@@ -16,16 +16,18 @@ pub const MARGIN: Duration = Duration::from_secs(1);
 /// The longest time from the stop signal to the kill.
 const GRACE_MAX: Duration = Duration::from_secs(5);
 
-/// The time that a task needs to survive the election of a new leader. If its deadline is this
-/// close, none of the time is spent on a grace period.
+/// The time reserved for a task to survive a leader election. If the task's deadline is this close,
+/// none of the remaining time is used as a grace period.
 const ELECTION_ALLOWANCE: Duration = Duration::from_secs(2);
 
-/// How long before a deadline that is `left` away the stop signal is sent.
+/// The grace period: how long before the deadline the stop signal is sent, given that the deadline
+/// is `left` away.
 pub fn grace(left: Duration) -> Duration {
     (left.saturating_sub(ELECTION_ALLOWANCE) / 2).min(GRACE_MAX)
 }
 
-/// From the last answered heartbeat to the stop signal, if the kill comes after `timeout`.
+/// The time from the last acknowledged heartbeat to the stop signal, if the kill comes after
+/// `timeout`.
 pub fn signal_after(timeout: Duration) -> Duration {
     timeout - grace(timeout)
 }

@@ -18,7 +18,7 @@ pub struct ParseIdError {
 
 fn write_base36(mut value: u128, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let mut text = [b'0'; ID_TEXT_LEN];
-    // Dividing 128 bits is slow, so it is done only once for the twelve digits that fit into 64.
+    // 128-bit division is slow, so it is done only once per twelve digits, which fit into 64 bits.
     for digits in text.rchunks_mut(12) {
         let mut part = (value % 36_u128.pow(12)) as u64;
         value /= 36_u128.pow(12);
@@ -47,8 +47,8 @@ fn parse_base36(text: &str) -> Result<u128, ParseIdError> {
     })
 }
 
-/// The bits of all ids whose text begins with `prefix`. `None` if the prefix is empty, or no id
-/// begins with it.
+/// The numeric range of all ids whose text begins with `prefix`. `None` if the prefix is empty, or
+/// no id can begin with it.
 pub fn bits_with_prefix(prefix: &str) -> Option<std::ops::RangeInclusive<u128>> {
     let first = parse_base36(&format!("{prefix:0<ID_TEXT_LEN$}")).ok()?;
     // The largest text of 25 digits does not fit into 128 bits.
@@ -63,8 +63,8 @@ macro_rules! object_id {
         /// 128 random bits, written as 25 digits of base 36.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         pub struct $name {
-            // Not one u128: the containing type would need 16-byte alignment, for which allocators
-            // have no fast path.
+            // Two halves instead of one u128, because a u128 would give the containing type 16-byte
+            // alignment, for which allocators have no fast path.
             high: u64,
             low: u64,
         }
@@ -180,7 +180,8 @@ object_id!(ProjectCopyId);
 object_id!(AllowanceId);
 object_id!(IdentityId);
 object_id!(
-    /// An invitation, a certificate, a token or a session. It follows from the credential's digest.
+    /// An invitation, a certificate, a token or a session. The id is derived from the credential's
+    /// digest.
     CredentialId
 );
 object_id!(
@@ -188,7 +189,8 @@ object_id!(
     MessageId
 );
 object_id!(
-    /// A machine in the cluster. Derived from nothing: made by the CA when the node joins.
+    /// A machine in the cluster. The CA generates the id when the node joins; it is not derived
+    /// from anything.
     NodeId
 );
 object_id!(ServiceId);
@@ -219,7 +221,8 @@ object_id!(
     SessionId
 );
 object_id!(
-    /// One machine from its boot until it is switched off. It is on no disk, so no clone has it.
+    /// One boot of a machine, until it is switched off. The id is not on the disk, so a clone never
+    /// has the same one.
     BootId
 );
 

@@ -3,16 +3,16 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The words of a user, a task, a node or another program, such as a command line or the output of
-/// a probe.
+/// Text from a user, a task, a node or another program, such as a command line or a probe's output.
 ///
-/// It has no `Display`, so it can't slip into a text that readers get.
+/// It does not implement `Display`, so it can't accidentally end up in text shown to read-only
+/// users.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Quote(String);
 
 impl Quote {
-    /// Marks a text as one that readers must not get.
+    /// Marks a text as one that read-only users must not see.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }

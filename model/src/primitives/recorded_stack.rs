@@ -10,12 +10,12 @@ pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// The stack of a service, task, network, secret or volume. It decides who may see and change the
 /// object.
 ///
-/// Docker's label only asks for a stack. The store records it when the object is created, and keeps
-/// it through every update, whatever the update says.
+/// Docker's label only requests a stack. The store records the stack when the object is created,
+/// and no update can change it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum RecordedStack {
-    /// The object is not stored yet, or the cluster is below feature level 9. Its label counts
-    /// until then.
+    /// The object is not stored yet, or the cluster is below feature level 9. Until a stack is
+    /// recorded, the object's label determines its stack.
     #[default]
     Pending,
     /// The object belongs to no stack.
@@ -45,7 +45,7 @@ impl RecordedStack {
     }
 }
 
-/// Whether `name` has the form that a stack gives the names of its objects, `STACK_NAME`.
+/// Whether `name` has the form `STACK_NAME`, which a stack uses for the names of its objects.
 pub fn is_named_after(name: &str, stack: &str) -> bool {
     name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'))
 }

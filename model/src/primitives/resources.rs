@@ -24,12 +24,12 @@ pub struct ResourceRequirements {
     pub reservations: Resources,
     /// Swap on top of the memory limit; -1: unlimited; `None`: as much as that limit.
     pub swap_bytes: Option<i64>,
-    /// 0 to 100; `None`: the node's.
+    /// 0 to 100; `None` means the node's default.
     pub swappiness: Option<i64>,
 }
 
-/// Most named units of generic resources that a node has, and most kinds that a node has or a task
-/// reserves.
+/// The maximum number of named generic resource units on a node. Also the maximum number of
+/// resource kinds that a node has or a task reserves.
 pub const GENERIC_RESOURCES_MAX: usize = 256;
 
 /// A node's generic resources by kind, such as GPUs or licences.
@@ -72,7 +72,8 @@ pub fn generic_need(reserved: &BTreeMap<String, u64>, key: &str) -> u64 {
     reserved.get(key).copied().unwrap_or(0).saturating_add(named.count() as u64)
 }
 
-/// Whether `text` can be a kind. It becomes part of a variable's name.
+/// Whether `text` is a valid resource kind. The kind becomes part of an environment variable's
+/// name.
 pub fn is_generic_kind(text: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
     (1..=128).contains(&text.len()) && text.bytes().all(plain)

@@ -9,7 +9,7 @@ use jiff::civil::DateTime;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use serde::{Deserialize, Serialize};
 
-/// Runs that are remembered, skipped ones included.
+/// The maximum number of runs kept in the history, including skipped runs.
 const RUNS_KEPT_MAX: usize = 20;
 
 /// croner searches until the year 5000. Starting here keeps the search for a date that never occurs
@@ -20,8 +20,8 @@ const CHECK_FROM: DateTime = jiff::civil::datetime(4970, 1, 1, 0, 0, 0, 0);
 const FIELDS: [(&str, u32, u32); 5] =
     [("minute", 0, 59), ("hour", 0, 23), ("day", 1, 31), ("month", 1, 12), ("weekday", 0, 7)];
 
-/// Local times that one search looks at: every minute of the few days that a change of offset can
-/// affect.
+/// The maximum number of local times that one search examines: every minute of the few days that a
+/// UTC offset change can affect.
 const CANDIDATES_MAX: usize = 5 * 24 * 60;
 
 /// When a job runs.
@@ -59,7 +59,8 @@ pub struct Run {
     /// Counts from 1, skipped runs included.
     pub number: u64,
     pub due: Timestamp,
-    /// The user's request that caused it, so that a repeated request causes no second one.
+    /// The id of the user request that triggered this run, so that a repeated request does not
+    /// trigger a second run.
     pub request: Option<u64>,
     pub state: RunState,
     pub started_at: Option<Timestamp>,
@@ -112,7 +113,7 @@ impl Runs {
         let state = if self.is_busy(overlap) { RunState::Skipped } else { RunState::Waiting };
         self.log.push(Run { number, due, request, state, started_at: None, ended_at: None });
         let is_over = |run: &Run| !matches!(run.state, RunState::Waiting | RunState::Running);
-        // The last result stays, however many runs were skipped since that run began.
+        // Always keep the last finished run, however many runs were skipped since it began.
         let result = self.log.iter().rfind(|run| run.ended_at.is_some()).map(|run| run.number);
         if self.log.len() > RUNS_KEPT_MAX
             && let Some(oldest) =
@@ -122,7 +123,7 @@ impl Runs {
         }
     }
 
-    /// Moves the run that is in state `from`, if there is one.
+    /// Moves the run in state `from`, if there is one, to state `to`.
     pub fn advance(&mut self, from: RunState, to: RunState, now: Timestamp) {
         for run in self.log.iter_mut().filter(|run| run.state == from) {
             run.state = to;
@@ -144,7 +145,7 @@ impl Schedule {
     /// Checks [`Self::times`].
     ///
     /// # Errors
-    /// They are not valid, or never occur.
+    /// The schedule's times are invalid, or never occur.
     pub fn check_times(&self) -> Result<(), TimesError> {
         match Times::parse(&self.times)? {
             Times::Cron(cron) if cron.find_next_occurrence(&CHECK_FROM, true).is_err() => {
@@ -201,7 +202,8 @@ fn parse_fields(fields: [&str; 5]) -> Option<Cron> {
         let steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse().ok());
         steps.max().is_some_and(|step: u32| step > max)
     });
-    // As in cron, day and weekday are alternatives only if neither begins with a star.
+    // As in cron, either the day of the month or the weekday may match, unless one of the two
+    // fields begins with a star. Then both must match.
     let both_days = fields[2].starts_with('*') || fields[4].starts_with('*');
     let parser = CronParser::builder().sloppy_ranges(true).dom_and_dow(both_days).build();
     parser.parse(&fields.join(" ")).ok().filter(|_| !has_long_step)
@@ -217,14 +219,15 @@ fn name_bad_field(fields: [&str; 5]) -> TimesError {
 
 /// The first time of `cron` in `zone` that is later than `after`. Both are Unix seconds.
 ///
-/// A local time that the clocks jump over is read by the offset before the jump, so 02:30 runs at
-/// 03:30. One that they repeat counts once, unless the job runs in every hour. croner's own rule
-/// would drop runs of some daily jobs and repeat others, so it is asked only for local times.
+/// A local time that a clock change skips is interpreted with the offset from before the change, so
+/// 02:30 runs at 03:30. A local time that is repeated runs only once, unless the job runs in every
+/// hour. croner's own time zone handling would drop runs of some daily jobs and repeat others, so
+/// croner is used only to compute local times.
 fn next_in_zone(cron: &Cron, after: i64, zone: &TimeZone) -> Option<i64> {
     let after = jiff::Timestamp::from_second(after).ok()?;
     let is_hourly = cron.pattern.hours.values().len() == 24;
-    // Around a change of offset, a local time that has passed by one offset is still to come by the
-    // other.
+    // Around an offset change, a local time may be in the past under one offset and in the future
+    // under the other.
     let nearby = [-24, 0, 24].map(|hours| after.checked_add(SignedDuration::from_hours(hours)));
     let least = nearby.into_iter().flatten().map(|at| zone.to_offset(at)).min()?;
     let mut best: Option<jiff::Timestamp> = None;

@@ -1,4 +1,4 @@
-//! Wall-clock time as data, and how to notice that a wall clock was set.
+//! Wall-clock timestamps, and detection of wall-clock jumps.
 
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
@@ -110,14 +110,15 @@ impl From<Timestamp> for jiff::Timestamp {
     }
 }
 
-/// Notices the jumps of a wall clock, by comparing it with a clock that is never set.
+/// Detects wall-clock jumps by comparing the wall clock with a monotonic clock.
 ///
-/// A time service that only changes the rate of the clock changes both alike, so that is no jump.
+/// A time service that only slews the clock changes both clocks' rates equally, so that does not
+/// count as a jump.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockWatch {
     /// Steps that add up to no more than this are ignored.
     tolerance: Duration,
-    /// The readings of both clocks at the first look, or at the look that noticed the last jump.
+    /// Both clocks' values at the first reading, or at the reading that detected the last jump.
     anchor: Option<(Timestamp, Duration)>,
     has_jumped: bool,
 }
@@ -130,7 +131,7 @@ pub enum Jump {
 }
 
 impl ClockWatch {
-    /// A watch that has not looked yet.
+    /// Creates a watch that has taken no reading yet.
     pub const fn new(tolerance: Duration) -> Self {
         Self { tolerance, anchor: None, has_jumped: false }
     }

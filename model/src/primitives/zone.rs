@@ -12,7 +12,7 @@ pub struct Zone {
     pub rules: ZoneRules,
 }
 
-/// What says how far a zone's clocks are from UTC, and when that changes.
+/// The rules that define a zone's UTC offset, and when that offset changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ZoneRules {
     /// Only the name is known so far.
@@ -24,7 +24,8 @@ pub enum ZoneRules {
 }
 
 impl Zone {
-    /// The zone as far as its name defines it: UTC, or a rule such as `CET-1CEST,M3.5.0,M10.5.0/3`.
+    /// Creates a zone from its name alone. Its rules are known only if the name is UTC or a POSIX
+    /// rule such as `CET-1CEST,M3.5.0,M10.5.0/3`.
     pub fn named(name: &str) -> Self {
         // POSIX reads `UTC+2` as two hours west, which nobody means. So such a name is not taken as
         // a POSIX rule.

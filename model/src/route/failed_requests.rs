@@ -1,8 +1,8 @@
 //! The records of failed and very slow requests. Proxies make them, and their nodes keep them for
 //! a week. See docs/reference/proxy.md.
 //!
-//! A record has no query, header or body, and no address of a client. Wherever there are too many,
-//! [`thin`] chooses those that stay, and they count the rest.
+//! A record contains no query, header, body or client address. When there are too many records,
+//! [`thin`] chooses which to keep, and the kept records carry counts of the dropped ones.
 
 use crate::primitives::error::printable_bytes;
 use crate::route::path_pattern;
@@ -28,7 +28,7 @@ pub const PATH_BYTES_MAX: usize = 256;
 pub const METHOD_BYTES_MAX: usize = 16;
 const NAME_BYTES_MAX: usize = 512;
 
-/// What [`thin`] tells records apart by, from the most important difference to the least.
+/// The attributes by which [`thin`] groups records, from most to least important.
 const DISTINCTIONS: [fn(&FailedRequest) -> Group; 6] = [
     |request| Group::Route(request.service_id, request.route.clone()),
     |request| Group::Kind(request.kind()),
@@ -44,7 +44,7 @@ pub struct FailedRequest {
     pub id: RequestId,
     /// When it arrived, by the clock of the ingress node.
     pub at: Timestamp,
-    /// The time until the head of its answer, or until it failed.
+    /// The time until the response head arrived, or until the request failed.
     pub duration_ms: u64,
     /// `HOST[/PATH]`.
     pub route: String,
@@ -63,24 +63,24 @@ pub struct FailedRequest {
     pub node_id: Option<NodeId>,
     /// The [version](crate::Task::version) of the task in `task_id`.
     pub version: Option<u64>,
-    /// How many requests before this one were left out that had the same route, cause, status,
-    /// hour, method, pattern of the path and version.
+    /// The number of earlier requests that were dropped and had the same route, cause, status,
+    /// hour, method, path pattern and version as this one.
     pub repeats: u64,
-    /// How many requests were left out without a similar record that counts them in `repeats`. They
-    /// belong in a total, and not to this record's path.
+    /// The number of dropped requests that no similar record counts in `repeats`. They count
+    /// towards totals, but not towards this record's path.
     pub others: u64,
 }
 
-/// What the proxy has seen go wrong. Why a task did so is known only to its node.
+/// The failure as the proxy observed it. Only a task's node knows why the task behaved that way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub enum Cause {
     /// The task itself answered with this status.
     #[default]
     TaskAnswered,
-    /// The task answered well, but only after [`SLOW_AFTER`].
+    /// The task responded successfully, but only after [`SLOW_AFTER`].
     Slow,
-    /// The answer came only after [`SLOW_AFTER`], and for most of that time no task took the
-    /// request.
+    /// The response came only after [`SLOW_AFTER`], and the request spent most of that time waiting
+    /// for a task to accept it.
     Held,
     /// The service had no ready task for as long as the request was held.
     NoTask,
@@ -92,13 +92,13 @@ pub enum Cause {
     Unreachable,
     /// The task took the request, and closed the connection without an answer.
     ConnectionClosed,
-    /// What the task sent was no valid answer in HTTP.
+    /// The task's response was not valid HTTP.
     InvalidAnswer,
     /// The task did not answer within the proxy's limit.
     TimedOut,
     /// The task sent a status, and its body then broke off.
     BrokenBody,
-    /// The client left while the task owed an answer, or the rest of a page.
+    /// The client disconnected while waiting for the task's response, or for the rest of a page.
     GaveUp,
     /// The ingress node had no port, descriptor or memory for a connection.
     ProxyExhausted,
@@ -118,10 +118,10 @@ pub enum Cause {
     BadRequest,
 }
 
-/// How bad a request's end was.
+/// The severity of a request's outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Kind {
-    /// It got a status of 5xx, or no whole answer.
+    /// The request got a 5xx status, or no complete response.
     Failed,
     Slow,
     /// It got a status of 4xx, as most requests of scanners do.
@@ -158,7 +158,7 @@ enum Group {
 }
 
 impl FailedRequest {
-    /// How bad the request's end was.
+    /// The severity of the request's outcome.
     pub const fn kind(&self) -> Kind {
         match (self.cause, self.status) {
             (Cause::Slow | Cause::Held, _) => Kind::Slow,
@@ -235,18 +235,19 @@ pub fn total(records: &[FailedRequest]) -> u64 {
     records.iter().flat_map(|it| [1, it.repeats, it.others]).fold(0, u64::saturating_add)
 }
 
-/// Keeps at most `records_max` records, but at least one, newest first. Their [`total`] stays.
+/// Keeps at most `records_max` records, but at least one, newest first. Their [`total`] is
+/// unchanged.
 ///
-/// The routes share the space equally, and what one does not need goes to the others. Within a
-/// route, the kinds share it in the same way, and then the causes, hours, paths and versions. So a
-/// flood loses its own records, and a rare failure stays.
+/// The routes share the space equally, and space that one route does not need goes to the others.
+/// Within a route, the space is divided in the same way by kind, and then by cause, hour, path and
+/// version. So a flood of failures displaces only its own records, and a rare failure is kept.
 pub fn thin(records: Vec<FailedRequest>, records_max: usize) -> Vec<FailedRequest> {
     let mut kept = share_space(records, records_max.max(1), 0);
     kept.sort_by_key(|request| Reverse(request.at));
     kept
 }
 
-/// The records agree in the first `depth` of the [`DISTINCTIONS`].
+/// Divides `space` among records that are equal in the first `depth` of the [`DISTINCTIONS`].
 fn share_space(records: Vec<FailedRequest>, space: usize, depth: usize) -> Vec<FailedRequest> {
     if records.len() <= space {
         return records;
@@ -276,9 +277,9 @@ fn share_space(records: Vec<FailedRequest>, space: usize, depth: usize) -> Vec<F
     kept
 }
 
-/// Leaves at most `space` groups, and returns the others. Half of the space is for the most
-/// frequent ones. The minutes take turns for the rest, so that a flood of ever new paths does not
-/// push out what came before or after it.
+/// Keeps at most `space` groups, and returns the others. Half of the space goes to the most
+/// frequent groups. The rest is filled round-robin by minute, so that a flood of distinct paths
+/// does not displace what came before or after it.
 fn split_off_surplus(
     groups: &mut Vec<Vec<FailedRequest>>,
     space: usize,
@@ -305,8 +306,8 @@ fn split_off_surplus(
     groups.split_off(space)
 }
 
-/// Thins out more than `space` records that are all alike. It keeps `space` of them: the last, the
-/// first, and others at even steps between them.
+/// Thins out more than `space` similar records. Keeps `space` of them: the last, the first, and
+/// others evenly spaced in between.
 fn spread(mut records: Vec<FailedRequest>, space: usize) -> Vec<FailedRequest> {
     records.sort_by_key(|request| Reverse(request.at));
     let steps = records.len() - 1;

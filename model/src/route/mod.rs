@@ -1,6 +1,6 @@
 //! Routes: which requests from the internet go to which service. See docs/reference/routes.md.
 //!
-//! This is what users declare. [`crate::route::proxy`] has what the proxies are sent.
+//! This module has what users declare. [`crate::route::proxy`] has what is sent to the proxies.
 
 pub mod failed_requests;
 pub mod options;
@@ -22,7 +22,7 @@ use std::str::FromStr;
 
 /// Maximum number of routes of one service.
 pub const ROUTES_PER_SERVICE_MAX: usize = 100;
-/// The largest config that a route may name as a [page](RouteOptions::page_configs).
+/// The maximum size of a config that a route uses as a [page](RouteOptions::page_configs).
 pub const PAGE_BYTES_MAX: usize = 64 << 10;
 /// The longest name in DNS (RFC 1035).
 const HOST_BYTES_MAX: usize = 253;
@@ -41,7 +41,7 @@ pub struct Host(String);
 #[serde(transparent)]
 pub struct PathPrefix(String);
 
-/// What a route claims. No two routes of a cluster have the same key.
+/// The requests that a route matches. No two routes in a cluster have the same key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RouteKey {
     pub host: Host,
@@ -50,28 +50,29 @@ pub struct RouteKey {
     pub only: Narrowing,
 }
 
-/// Which of the requests for a host and a path a route takes. The default is all. Only Traefik's
-/// labels set it, and only once every proxy can read it.
+/// Restricts which requests for a host and path a route matches. The default matches all. Only
+/// Traefik labels set this, and only once every proxy can decode it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Narrowing {
     /// The path ends with a slash: `/api/` does not match `/api`.
     pub has_final_slash: bool,
     /// Nothing below the path matches.
     pub is_exact: bool,
-    /// Only these clients match. Others go on to the next route.
+    /// Only these clients match. Other clients fall through to the next route.
     pub clients: Option<IpNet>,
     /// These clients don't match.
     pub except_clients: Vec<IpNet>,
-    /// Tells a route for plain HTTP from the one for HTTPS, if both exist.
+    /// Distinguishes a plain HTTP route from its HTTPS counterpart, if both exist.
     pub is_plain_twin: bool,
 }
 
-/// Among the routes of Traefik's labels that match a request, the one with the highest rank gets
-/// it.
+/// The priority of a route from Traefik labels. Among the matching routes, the one with the highest
+/// priority gets the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename = "Rank")]
 pub struct Priority {
-    /// The route is only for connections without TLS, and there it comes before those for HTTPS.
+    /// The route applies only to connections without TLS, for which it takes precedence over HTTPS
+    /// routes.
     pub is_plain: bool,
     /// The priority of the router.
     pub priority: i64,
@@ -86,10 +87,10 @@ pub struct LabelOptions {
     pub rank: Option<Priority>,
     /// The header `Authorization` is removed after basic authentication.
     pub removes_authorization: bool,
-    /// The stack in which the service of [`RouteOptions::forward_auth`] is looked for first, in
-    /// place of the route's own. Empty: in none.
+    /// The stack that is searched first for the service of [`RouteOptions::forward_auth`], instead
+    /// of the route's own stack. An empty name means that no stack is searched.
     pub auth_stack: Option<String>,
-    /// The first of these that changes the request's URL answers it.
+    /// The first of these redirects that changes the request's URL is used as the response.
     pub redirects: Vec<RegexRedirect>,
 }
 
@@ -104,7 +105,7 @@ pub struct RegexRedirect {
 }
 
 impl RegexRedirect {
-    /// The most memory of a compiled expression, in bytes.
+    /// The maximum memory of a compiled regular expression, in bytes.
     pub const COMPILED_BYTES_MAX: usize = 256 << 10;
 }
 
@@ -124,7 +125,7 @@ pub struct RouteSpec {
 /// The cluster's settings that its proxies get.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProxySettings {
-    /// Peers whose `X-Forwarded-*` headers are believed.
+    /// Peers whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
     /// Connections of [`Self::trusted_proxies`] begin with a header of the PROXY protocol, version
     /// 1 or 2.
@@ -133,20 +134,21 @@ pub struct ProxySettings {
     pub access_log: bool,
 }
 
-/// The settings of a route that a proxy gets as they are.
+/// The route settings that are passed to a proxy unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RouteOptions {
     /// The task sees the path without the prefix, and the prefix in `X-Forwarded-Prefix`.
     pub strip_prefix: bool,
-    /// The prefix may end within a segment, as Traefik's does: `/admin` also matches `/admin.php`.
-    /// Only Traefik's labels set this, so that a guard covers the same requests here as there.
+    /// The prefix may end within a segment, as in Traefik: `/admin` also matches `/admin.php`. Only
+    /// Traefik labels set this, so that access control covers the same requests in Shoal as it did
+    /// in Traefik.
     pub partial_segment: bool,
     pub protocol: BackendProtocol,
     pub tls: RouteTls,
     /// The clients that may use the route; empty: all.
     pub allow: Vec<IpNet>,
-    /// Lines of `htpasswd` that stand in the spec itself, as Traefik's labels have them. They count
-    /// like those of [`RouteSpec::basic_auth`].
+    /// Inline `htpasswd` lines, as Traefik labels provide them. They are treated like the lines of
+    /// [`RouteSpec::basic_auth`].
     pub users: Vec<String>,
     pub forward_auth: Option<ForwardAuth>,
     /// Names and values that are set in every response. An empty value removes the header.
@@ -159,8 +161,8 @@ pub struct RouteOptions {
     pub redirect: Option<Host>,
     #[serde(default, with = "Added::<9, 141>")]
     pub labels: LabelOptions,
-    /// The name of a config in HTML. Its newest version is the body of the 503 while the service is
-    /// scaled to zero. Proxies get the page in place of the name.
+    /// The name of a config that contains HTML. Its newest version is the body of the 503 response
+    /// while the service is scaled to zero. Proxies receive the page instead of the name.
     #[serde(default, with = "Setting::<9, 281>")]
     pub stopped_page: Option<String>,
     #[serde(default, with = "Setting::<9, 450>")]
@@ -173,12 +175,12 @@ pub struct RouteOptions {
     /// one.
     #[serde(default, with = "Setting::<9, 453>")]
     pub rate_limits: Vec<RateLimit>,
-    /// The proxy speaks [`Self::protocol`] to the tasks inside TLS.
+    /// The proxy uses TLS for its [`Self::protocol`] connections to the tasks.
     #[serde(default, with = "Setting::<9, 454>")]
     pub task_tls: bool,
     #[serde(default, with = "Setting::<9, 455>")]
     pub error_pages: Option<ErrorPages>,
-    /// The paths of requests may hold tokens, so no record, log or condition gets them.
+    /// Request paths may contain tokens, so they are omitted from all records, logs and conditions.
     #[serde(default, with = "Setting::<10, 840>")]
     pub hides_paths: bool,
 }
@@ -190,7 +192,7 @@ impl RouteOptions {
         self.stopped_page.as_deref().into_iter().chain(for_errors)
     }
 
-    /// The service that makes the route's pages for errors.
+    /// The service that generates the route's error pages.
     pub fn page_service(&self) -> Option<&PageService> {
         self.error_pages.as_ref()?.service()
     }
@@ -212,12 +214,13 @@ pub enum RouteTls {
     /// HTTPS is served, and HTTP is redirected to it.
     #[default]
     Required,
-    /// Only HTTP is served and no certificate is ordered, for a balancer in front that ends TLS.
+    /// Only HTTP is served and no certificate is ordered. This is for use behind a load balancer
+    /// that terminates TLS.
     Off,
 }
 
-/// A server that is asked about each request. An answer of 2xx admits it, and any other goes back
-/// to the client.
+/// A server that authenticates each request. A 2xx response admits the request, and any other
+/// response is returned to the client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardAuth {
     /// The name of a service of the cluster. It is reached by plain HTTP, through the mesh.
@@ -269,7 +272,8 @@ impl FromStr for Host {
                 && !label.starts_with('-')
                 && !label.ends_with('-')
         };
-        // A last label of digits makes an address, which TLS does not send as a name.
+        // A name whose last label is all digits is an IP address, which TLS clients don't send as a
+        // server name.
         let is_address = rest.rsplit('.').next().is_some_and(|top| top.parse::<u64>().is_ok());
         let is_valid = name.len() <= HOST_BYTES_MAX && rest.split('.').all(is_label) && !is_address;
         if is_valid { Ok(Self(name)) } else { Err(RouteError::Host(text.to_owned())) }
@@ -369,7 +373,8 @@ impl fmt::Display for Host {
     }
 }
 
-/// `HOST[/PATH]`. A narrower key looks like `http://HOST/PATH$[from BLOCK][not from BLOCK]`.
+/// Formats as `HOST[/PATH]`. A key with further restrictions looks like
+/// `http://HOST/PATH$[from BLOCK][not from BLOCK]`.
 impl fmt::Display for RouteKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let only = &self.only;

@@ -6,8 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
 
-/// The headers that say where a message ends or what becomes of its connection, which only the
-/// proxy may decide.
+/// The headers that control message framing or connection handling. Only the proxy may set them.
 const FRAMING_HEADERS: [&str; 10] = [
     "connection",
     "content-length",
@@ -21,10 +20,12 @@ const FRAMING_HEADERS: [&str; 10] = [
     "upgrade",
 ];
 
-/// When an option sees a request. Traefik's labels choose that by the order of their middlewares.
+/// The point in request processing at which an option applies. With Traefik labels, the order of
+/// the middlewares determines it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum Stage {
-    /// Before basic and forward authentication, so also for requests that these refuse.
+    /// Before basic and forward authentication, so the option also applies to requests that
+    /// authentication rejects.
     #[default]
     BeforeLogin,
     AfterLogin,
@@ -34,12 +35,13 @@ pub enum Stage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestHeader {
     pub name: String,
-    /// Empty: the header is removed. It may be a token, so readers don't see it.
+    /// An empty value removes the header. The value may be a token, so it is hidden from read-only
+    /// users.
     pub value: String,
     pub stage: Stage,
 }
 
-/// Which pages of other origins a browser lets read the route's responses.
+/// CORS settings: which other origins a browser allows to read the route's responses.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Cors {
     /// Each is `SCHEME://HOST[:PORT]`, or `*` for all.
@@ -58,8 +60,8 @@ pub struct Cors {
     pub max_age_s: Option<u32>,
     /// When preflights are answered.
     pub stage: Stage,
-    /// As in Traefik, an empty list allows nothing, and the task's own headers for CORS stay unless
-    /// they are replaced.
+    /// Whether the settings come from Traefik labels. If so, as in Traefik, an empty list allows
+    /// nothing, and the task's own CORS headers are kept unless they are replaced.
     pub is_from_labels: bool,
 }
 
@@ -68,7 +70,7 @@ pub struct Cors {
 pub struct Compression {
     /// The encodings on offer. Of those that a client prefers equally, the first is used.
     pub encodings: Vec<Encoding>,
-    /// A response that is known to be shorter stays as it is.
+    /// A response that is known to be shorter than this is not compressed.
     pub bytes_min: u64,
     /// Media types in lower case. Empty: the usual kinds of text.
     pub included_types: Vec<String>,
@@ -95,8 +97,8 @@ pub struct RateLimit {
     pub stage: Stage,
 }
 
-/// Which requests count as those of one client. Only Traefik's labels choose anything other than
-/// `Address`.
+/// How requests are attributed to one client for rate limiting. Only Traefik labels choose anything
+/// other than `Address`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub enum CountedBy {
     /// An address of IPv4, or a /64 of IPv6.
@@ -125,7 +127,7 @@ pub enum PageSource {
     Service(PageService),
 }
 
-/// The service of Traefik's middleware `errors`, which is asked for each page.
+/// The service of Traefik's `errors` middleware, from which the proxy fetches each error page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageService {
     pub service_id: ServiceId,
@@ -135,14 +137,14 @@ pub struct PageService {
     /// In each pair, a status within the range is replaced by the single status before the client
     /// gets it.
     pub rewrites: Vec<(StatusRange, u16)>,
-    /// If this stage is after the login, the page service is not asked about requests that the
-    /// login refuses.
+    /// If this stage is after authentication, no error page is fetched for requests that
+    /// authentication rejects.
     pub stage: Stage,
-    /// The service is not asked about clients outside of the route's allowed addresses.
+    /// No error page is fetched for clients outside the route's allowed addresses.
     pub skips_strangers: bool,
 }
 
-/// The statuses from `first` to `last`, with both.
+/// The statuses from `first` to `last`, inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusRange {
     pub first: u16,
@@ -234,7 +236,7 @@ impl ErrorPages {
 }
 
 impl StatusRange {
-    /// What a proxy answers when no task does.
+    /// The statuses that a proxy returns when no task responds.
     pub const GATEWAY: Self = Self { first: 502, last: 504 };
 
     /// Whether the status is in the range.

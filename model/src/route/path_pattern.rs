@@ -1,19 +1,19 @@
 //! Groups the paths of requests: `/order/123` and `/order/456` both have the pattern `/order/*`.
 //!
-//! A pattern is a guess. It may still hold a token, so it is as private as the path.
+//! A pattern is only a heuristic. It may still contain a token, so it is as sensitive as the path.
 
 /// Stands for a segment that names one object among many.
 const WILDCARD: &str = "*";
-/// The maximum number of segments of a path that a pattern keeps apart. All further segments share
-/// one wildcard.
+/// The maximum number of path segments that a pattern distinguishes. All further segments share one
+/// wildcard.
 const SEGMENTS_MAX: usize = 8;
-/// A segment of this length is a token, unless it consists of words in lower case.
+/// A segment of at least this length counts as a token, unless it consists of lower-case words.
 const TOKEN_BYTES_MIN: usize = 20;
 /// A path segment that is longer than this counts as a title or a token, even if it consists of
 /// words in lower case.
 const WORDS_BYTES_MAX: usize = 40;
 
-/// The pattern of a path without a query. A pattern is its own pattern.
+/// Returns the pattern of a path without a query. Applying this to a pattern returns it unchanged.
 pub fn of(path: &str) -> String {
     let pattern: String = segments(path).flat_map(|segment| ["/", segment]).collect();
     if pattern.is_empty() { "/".to_owned() } else { pattern }

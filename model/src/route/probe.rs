@@ -1,4 +1,4 @@
-//! One probe of each of some routes, which shows whether a deployment has left them working.
+//! Probes a set of routes once each, to check that they still work after a deployment.
 
 use crate::route::RouteKey;
 use crate::rpc::query::NodeQuery;
@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The maximum number of routes of one question.
+/// The maximum number of routes in one probe request.
 pub const ROUTES_MAX: usize = 50;
-/// A probe that has no response by then has failed.
+/// A probe that gets no response within this time has failed.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The HTTP status of each probe, or `None` if it got no response. A route without a ready task is
@@ -20,8 +20,7 @@ pub type RouteResponses = BTreeMap<RouteKey, Option<u16>>;
 /// is `None` if the node runs no proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeRoutes {
-    /// A random number, by which the proxy recognises the question when its daemon polls for the
-    /// result.
+    /// A random id, by which the proxy recognises the request when its daemon polls for the result.
     pub id: u64,
     pub routes: BTreeSet<RouteKey>,
 }

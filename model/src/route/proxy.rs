@@ -14,7 +14,7 @@ pub use crate::route::ProxySettings;
 /// A node's label: `true` makes it an ingress node, and `false` keeps a manager from being one.
 pub const INGRESS_LABEL: &str = "shoal.ingress";
 
-/// The time between two looks at a proxy's counters.
+/// How often a node reads its proxy's counters.
 pub const REPORT_PERIOD: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The TCP ports of a proxy, for HTTP and for HTTPS.
@@ -28,18 +28,18 @@ pub const PROXY_USER_ID: u32 = 65_534;
 pub const DURATION_BOUNDS_MS: [u64; 11] =
     [5, 10, 25, 50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000];
 
-/// All that a proxy knows.
+/// A proxy's complete configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct IngressState {
     pub settings: ProxySettings,
     pub routes: BTreeMap<RouteKey, ProxyRoute>,
-    /// The ready tasks of each service that a route leads to or asks.
+    /// The ready tasks of each service that a route forwards to or queries.
     pub services: BTreeMap<ServiceId, Backends>,
     pub certificates: BTreeMap<Host, SiteCertificate>,
     /// The key authorization for each token of an open HTTP-01 challenge (RFC 8555, section 8.3).
     pub challenges: BTreeMap<String, String>,
     /// The other nodes that may be dead. The proxy checks whether its connections to their tasks
-    /// lead anywhere.
+    /// are still alive.
     #[serde(default, with = "Added::<9, 480>")]
     pub silent_nodes: BTreeMap<NodeId, Silence>,
     /// Load balancers are told to send their clients to other nodes. Clients that still arrive are
@@ -52,13 +52,13 @@ pub struct IngressState {
     pub nameless_certificate: Option<SiteCertificate>,
 }
 
-/// How strong the evidence is that a silent node is dead.
+/// How strong the evidence is that an unreachable node is dead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Silence {
-    /// Either the proxy's node or the managers don't hear the silent node.
+    /// Either the proxy's node or the managers can't reach the node.
     Suspected,
-    /// The proxy's node does not hear the silent node, and the managers have taken all of the
-    /// silent node's tasks out of rotation.
+    /// The proxy's node can't reach the node, and the managers have taken all of that node's tasks
+    /// out of rotation.
     Down,
 }
 
@@ -76,8 +76,8 @@ pub struct ProxyRoute {
     /// The service that [`RouteOptions::forward_auth`] names. While it is missing, the route
     /// answers 503.
     pub auth_service_id: Option<ServiceId>,
-    /// `Some` while the service is scaled to zero. Requests then wait for no task, and get 503 with
-    /// this page, or with the proxy's own text if it is empty.
+    /// `Some` while the service is scaled to zero. Requests then don't wait for a task, but get a
+    /// 503 with this page, or with the proxy's own text if the page is empty.
     #[serde(default, with = "Added::<9, 282>")]
     pub stopped: Option<Vec<u8>>,
     /// The config that [`RouteOptions::error_pages`] names. While it is missing, responses stay as
@@ -99,14 +99,14 @@ pub struct Backends {
 pub struct Backend {
     pub task_id: TaskId,
     pub addr: IpAddr,
-    /// The task runs the version that is being tried.
+    /// The task runs the canary version.
     pub is_canary: bool,
     /// The task's [`crate::Task::version`].
     #[serde(default, with = "Added::<9, 285>")]
     pub version: u64,
     #[serde(default, with = "Added::<9, 340>")]
     pub moved_port: Option<MovedPort>,
-    /// The task's node. A daemon of 0.1.0 does not name it.
+    /// The task's node. A 0.1.0 daemon does not send it.
     #[serde(default, with = "Added::<9, 481>")]
     pub node_id: Option<NodeId>,
     /// The task runs on the proxy's own node.
@@ -117,8 +117,8 @@ pub struct Backend {
     pub is_outdated: bool,
 }
 
-/// A release has changed the port of a route, and a task of the version before still listens at the
-/// old one.
+/// A release has changed a route's port, and a task of the previous version still listens on the
+/// old port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedPort {
     /// The port at which the task takes the requests.
@@ -154,8 +154,8 @@ pub const PATH_NAME_BYTES_MAX: usize = 160;
 /// The failing paths of each route that has some.
 pub type FailingPaths = BTreeMap<RouteKey, Vec<FailingPath>>;
 
-/// A method and a [pattern of paths](crate::route::path_pattern) that a proxy has seen working, and
-/// that fails now. The numbers begin with the first of these failures.
+/// A method and [pattern of paths](crate::route::path_pattern) that a proxy has seen working, and
+/// that now fails. The counts start at the first of these failures.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct FailingPath {
     /// The hash that identifies the failing path. It is the same on all nodes.
@@ -164,13 +164,14 @@ pub struct FailingPath {
     pub name: Quote,
     /// The [`Backend::version`] that fails.
     pub version: u64,
-    /// Only earlier versions had served the path.
+    /// Whether only earlier versions had served the path when it first failed.
     pub is_since_release: bool,
     /// The first failure was a [refusal](crate::route::traffic_poll::Refusal).
     pub is_refused: bool,
     pub failed: u64,
     pub served: u64,
-    /// Each client that has met a failure sets one bit, which its hash chooses.
+    /// A bit set of the clients that have had a failure. Each client sets one bit, chosen by its
+    /// hash.
     pub clients: u64,
     /// The time from the first failure to the last.
     pub lasted_ms: u64,
@@ -183,8 +184,8 @@ pub struct FailingPath {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ProxyHealth {
     pub outages: Vec<Outage>,
-    /// For each of [`PROXY_PORTS`], the connections from other machines whose client has said
-    /// something.
+    /// For each of [`PROXY_PORTS`], the number of connections from other machines on which the
+    /// client has sent data.
     pub arrivals: [u64; 2],
     /// See [`crate::ingress::Member::is_balanced`].
     #[serde(default, with = "Added::<9, 362>")]
@@ -196,8 +197,8 @@ pub struct ProxyHealth {
 pub struct Outage {
     pub service_id: ServiceId,
     pub port: u16,
-    /// Every task refuses connections. Otherwise some can't be reached, or take a connection and
-    /// stay silent.
+    /// Every task refuses connections. If false, some tasks are unreachable, or accept a connection
+    /// and never respond.
     pub is_refused: bool,
     /// One of the service's ready tasks has answered before, so the tasks are not just slow to
     /// start.
@@ -209,8 +210,8 @@ pub struct Outage {
 pub struct RouteCounters {
     /// Answers by the first digit of their status, from 1xx to 5xx.
     pub responses: [u64; 5],
-    /// Answers by the time until their head, for each of [`DURATION_BOUNDS_MS`]. The counts are not
-    /// cumulative.
+    /// Responses by the time until their head arrived, in the buckets of [`DURATION_BOUNDS_MS`].
+    /// The counts are not cumulative.
     pub durations: [u64; DURATION_BOUNDS_MS.len() + 1],
     pub duration_sum_us: u64,
     /// Requests without an answer, whose clients have left after a long wait.

@@ -1,8 +1,8 @@
 //! The leader's checks of whether clients get through: to the ports of an ingress node, and from
 //! there to a task.
 //!
-//! The answers become conditions, and decide which nodes are [in service](crate::ingress). Lists
-//! of two follow [`crate::route::proxy::PROXY_PORTS`].
+//! The results become conditions, and determine which nodes are [in service](crate::ingress).
+//! Two-element arrays are in the order of [`crate::route::proxy::PROXY_PORTS`].
 
 use crate::primitives::error::printable;
 use crate::route::proxy::ProxyHealth;
@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// How long a node tries to connect to a port of another. That allows for one lost packet.
+/// The timeout for a node's connection attempt to another node's port. It allows for one lost
+/// packet.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node waits for its own proxy before it says that the proxy does not serve.
 pub const PROXY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -34,12 +35,12 @@ pub struct IngressCheck {
     pub firewall: [PortAccess; 2],
 }
 
-/// Whom a machine's own firewall lets through to a port.
+/// Which clients a machine's own firewall allows to reach a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum PortAccess {
     /// Everybody, as far as the rules can be read.
     Open,
-    /// A rule for this port names its clients.
+    /// A rule for this port allows only specific clients.
     Restricted,
     /// Nobody but the clients that may use every port.
     Closed,
@@ -111,7 +112,8 @@ impl NodeQuery for CheckProxy {
     }
 }
 
-/// Asks a node whether it can connect to the proxy's ports at this address. It sends nothing there.
+/// Asks a node whether it can connect to the proxy's ports at this address. The node sends no data
+/// over those connections.
 #[derive(Debug)]
 pub struct ConnectToIngress(pub IpAddr);
 

@@ -4,7 +4,7 @@ use crate::route::proxy::DURATION_BOUNDS_MS;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Whose requests are counted together.
+/// The key by which request counts are grouped.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RequestSubject {
     /// `HOST[/PATH]`.
@@ -16,15 +16,15 @@ pub struct RequestSubject {
     pub version: Option<u64>,
 }
 
-/// Some requests. No sum overflows, whatever a proxy or a node claims.
+/// Counters for a set of requests. No sum overflows, whatever values a proxy or a node reports.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestCounts {
     /// Answers by the first digit of their status, from 1xx to 5xx.
     pub responses: [u64; 5],
     /// Requests whose client left before the answer.
     pub abandoned: u64,
-    /// Requests by their time until the head of the answer, or until the client left, for each of
-    /// [`DURATION_BOUNDS_MS`] and for the rest. The counts are not cumulative.
+    /// Requests by the time until the response head arrived or the client left. There is one bucket
+    /// for each of [`DURATION_BOUNDS_MS`], and one for longer times. The counts are not cumulative.
     pub durations: [u64; DURATION_BOUNDS_MS.len() + 1],
     pub duration_sum_us: u64,
     pub duration_max_us: u64,
@@ -60,8 +60,8 @@ impl RequestCounts {
         self.responses.into_iter().fold(self.abandoned, u64::saturating_add)
     }
 
-    /// A time in milliseconds that `percent` of the requests did not exceed: the end of a bucket,
-    /// or the longest time.
+    /// A time in milliseconds that `percent` of the requests did not exceed: a bucket's upper
+    /// bound, or the longest observed time.
     pub fn percentile_ms(&self, percent: u8) -> u64 {
         let all: u128 = self.durations.into_iter().map(u128::from).sum();
         let longest_ms = self.duration_max_us.div_ceil(1_000);

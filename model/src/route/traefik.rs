@@ -1,5 +1,5 @@
-//! What the cluster knows of the Traefik that it replaces, and what users are told about its
-//! labels.
+//! The settings of the Traefik instance that the cluster replaces, and the reports that users get
+//! about its labels.
 //!
 //! The crate `shoal-traefik` reads the labels. See docs/reference/traefik.md.
 
@@ -7,17 +7,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Those of Traefik's own settings that decide what its labels open.
+/// The Traefik settings that determine which routes its labels open.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TraefikSettings {
-    /// The operator has reviewed the list of routes that the labels open. A cluster that has read
-    /// labels since 0.1.0 lacks this, and until the review opens no more than that version did.
+    /// The operator has reviewed the list of routes that the labels open. This is false in a
+    /// cluster that has read labels since 0.1.0. Until the review, such a cluster opens no more
+    /// routes than 0.1.0 did.
     pub is_reviewed: bool,
-    /// A service needs no label `traefik.enable`.
+    /// Whether a service is exposed even without the label `traefik.enable`.
     pub exposed_by_default: bool,
-    /// Each is `NAME=VALUE`. If there are any, only the services that have one of them are public.
+    /// Each is `NAME=VALUE`. If this list is not empty, only services that have one of these labels
+    /// are public.
     pub public_labels: Vec<String>,
-    /// Unknown labels that protect nothing. Each is `NAME`, `NAME=VALUE` or `PREFIX*`.
+    /// Unknown labels that are safe to ignore, because they don't restrict access. Each is `NAME`,
+    /// `NAME=VALUE` or `PREFIX*`.
     pub harmless_labels: Vec<String>,
     /// Entry points by name, in addition to the usual ones or in their place.
     pub entry_points: BTreeMap<String, EntryPoint>,
@@ -36,7 +39,7 @@ pub enum EntryPoint {
     Private,
 }
 
-/// What has become of one alternative of a router's rule.
+/// The result of translating one alternative of a router's rule.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LabelRoute {
     /// `HOST[/PATH]`. The host is `*` if the rule names none that a route can have.
@@ -45,8 +48,8 @@ pub struct LabelRoute {
     pub source: String,
     pub router: String,
     pub state: LabelRouteState,
-    /// The target and the guards of an open route, or why it is closed. It quotes no password's
-    /// hash.
+    /// The target and access controls of an open route, or the reason why the route is closed. It
+    /// never contains a password hash.
     pub detail: String,
 }
 
@@ -54,7 +57,8 @@ pub struct LabelRoute {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum LabelRouteState {
     Open,
-    /// Open only because 0.1.0 had opened it. It closes with [`TraefikSettings::is_reviewed`].
+    /// Open only because version 0.1.0 opened it. It closes once [`TraefikSettings::is_reviewed`]
+    /// is set.
     Unreviewed,
     /// Closed, and Traefik probably did not serve it to the internet either.
     KeptBack,
@@ -91,7 +95,8 @@ impl fmt::Display for LabelRoute {
     }
 }
 
-/// What follows `traefik.` in the name of a label. Traefik ignores the case.
+/// The part of a label name after `traefik.`. The prefix is matched case-insensitively, as in
+/// Traefik.
 pub fn label_key(name: &str) -> Option<&str> {
     let (root, key) = name.split_once('.')?;
     root.eq_ignore_ascii_case("traefik").then_some(key)

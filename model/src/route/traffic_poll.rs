@@ -1,9 +1,9 @@
 //! Traffic polls: how the leader learns which requests fail, while it analyses a release or
 //! suspects a route.
 //!
-//! The leader sends each proxy a [`TrafficPoll`] again and again. The proxy answers with what it
-//! has counted since the previous poll, so the numbers of two versions always cover the same time.
-//! An answer has no address and no URL, and its size does not depend on what clients send.
+//! The leader repeatedly sends each proxy a [`TrafficPoll`]. The proxy responds with its counts
+//! since the previous poll, so the numbers for two versions always cover the same period. A
+//! response contains no address or URL, and its size does not depend on what clients send.
 
 use crate::codec::Added;
 use crate::route::RouteKey;
@@ -15,7 +15,7 @@ use std::fmt;
 /// Clients and paths are each hashed into this many buckets, in the same way on all nodes.
 pub const BUCKETS: usize = 16;
 
-/// What a proxy is to count from now on. It stops counting whatever is left out.
+/// What a proxy should count from now on. It stops counting anything that is not listed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename = "Survey")]
 pub struct TrafficPoll {
@@ -24,7 +24,7 @@ pub struct TrafficPoll {
     pub services: BTreeMap<ServiceId, Comparison>,
 }
 
-/// The two versions of a service whose requests are counted apart.
+/// Two versions of a service whose requests are counted separately.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Comparison {
     /// The serial changes when the compared tasks do. Counting then begins again.
@@ -46,7 +46,8 @@ pub struct TrafficPollAnswer {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Compared {
     pub serial: u64,
-    /// The service has had a client in the last seconds, also before the first poll.
+    /// Whether the service has had a client in the last few seconds, including the time before the
+    /// first poll.
     pub is_visited: bool,
     /// Each attempt counts, so a request that was repeated elsewhere still counts against the task
     /// that failed it.
@@ -55,7 +56,8 @@ pub struct Compared {
     /// one version serves.
     #[serde(default, with = "Added::<10, 780>")]
     pub receptions: Versions<Receptions>,
-    /// Each new task has a download that waits for its client, and may thereby occupy a worker.
+    /// Every new task is serving a download that is waiting for its client, which may tie up one of
+    /// the task's workers.
     #[serde(default, with = "Added::<10, 981>")]
     pub is_held: bool,
 }
@@ -63,8 +65,8 @@ pub struct Compared {
 /// Which requests a version has accepted, and which it has refused.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Receptions {
-    /// The accepted client requests are `served`, and the refused ones `failed`. Requests for
-    /// static files are left out, because they often don't reach the application.
+    /// Accepted client requests count as `served`, and refused ones as `failed`. Requests for
+    /// static files are excluded, because they often don't reach the application.
     #[serde(rename = "visitors")]
     pub users: Tally,
     /// The refused requests of `users`, counted by the answer that they got.
@@ -73,7 +75,7 @@ pub struct Receptions {
     pub front: Option<Reception>,
 }
 
-/// What an answer means for the one who has asked.
+/// What a response means for the client that sent the request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reception {
     /// The request was served, was redirected, or was asked to log in.
@@ -84,16 +86,16 @@ pub enum Reception {
     Unknown,
 }
 
-/// An answer that reports no fault of the server, and still leaves the client without the page.
+/// A response that reports no server error, but still does not give the client the page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Refusal {
     /// A status of 4xx.
     Status(u16),
-    /// A redirect to the address that was asked for, or redirects that have no end.
+    /// A redirect to the requested URL itself, or an endless chain of redirects.
     Loop,
 }
 
-/// Something that the old and the new version of a service each have.
+/// A pair of values: one for the old version of a service, and one for the new.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Versions<T> {
     pub old: T,
@@ -110,8 +112,8 @@ pub struct Tally {
     pub probes: Counts,
 }
 
-/// Some requests. One is counted when it is sent and again when it ends, which may be in a later
-/// poll. Sums saturate.
+/// Request counters. A request is counted when it is sent and again when it ends, which may be in a
+/// later poll. Sums saturate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Counts {
     pub sent: u64,
@@ -121,13 +123,13 @@ pub struct Counts {
     pub failed: u64,
 }
 
-/// The numbers by which a version is analysed.
+/// The numbers on which a release analysis is based.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Score {
     #[serde(rename = "visitors")]
     pub users: Versions<Counts>,
     pub probes: Versions<Counts>,
-    /// The new version's usual answer, if the numbers count refused requests as the failed ones.
+    /// The new version's most common refusal, if this score counts refused requests as failures.
     #[serde(default, with = "Added::<10, 781>")]
     pub refusal: Option<Refusal>,
 }
@@ -162,7 +164,7 @@ impl Tally {
         self.clients.iter().copied().sum()
     }
 
-    /// Adds the requests of another time or another node.
+    /// Adds the counts from another period or another node.
     pub fn merge(&mut self, other: &Self) {
         let own = self.clients.iter_mut().chain(&mut self.paths);
         for (sum, more) in own.zip(other.clients.iter().chain(&other.paths)) {
@@ -201,8 +203,8 @@ impl std::iter::Sum for Counts {
     }
 }
 
-/// `the new version failed 9 of 9 requests, while the old one failed 0 of 11`, and the same for the
-/// probes if there were any.
+/// Formats as `the new version failed 9 of 9 requests, while the old one failed 0 of 11`, followed
+/// by the same for probes if there were any.
 impl fmt::Display for Score {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let shown = |counts: &Counts| format!("{} of {}", counts.failed, counts.ended());

@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 pub enum Method {
     /// Exchange a join token and a signing request for a certificate.
     Join = 1,
-    /// Exchange a signing request, proved by the old (possibly expired) key, for a new certificate.
+    /// Exchange a signing request, authenticated by the old (possibly expired) key, for a new
+    /// certificate.
     Readmit = 2,
-    /// A new certificate over a connection that has a valid one.
+    /// Requests a new certificate over a connection that is authenticated with a valid one.
     RenewCertificate = 10,
     /// The dispatcher session ([`crate::messages::session`]).
     Session = 11,
@@ -24,7 +25,8 @@ pub enum Method {
     Attach = 14,
     /// The locations of images ([`crate::messages::images::ImageRequest`]).
     Images = 15,
-    /// The node's orders about volumes, and its reports ([`crate::volume::feed`]).
+    /// The leader's volume instructions to the node, and the node's reports
+    /// ([`crate::volume::feed`]).
     VolumeFeed = 16,
     /// Raft: append entries.
     RaftAppend = 20,
@@ -51,7 +53,7 @@ pub enum Method {
     Usage = 62,
     /// Parts of an image ([`crate::messages::images::PeerRequest`]).
     Pieces = 63,
-    /// The node is to get an image ([`crate::messages::images::TakeImage`]).
+    /// Tells the node to download an image ([`crate::messages::images::TakeImage`]).
     TakeImage = 64,
     /// The files of a volume that moves, from its primary node to the target.
     VolumeFiles = 65,
@@ -68,13 +70,13 @@ pub enum Method {
     Resources = 80,
     /// The events that a node has kept, and new ones, as JSON texts.
     Events = 70,
-    /// What the listed tasks use ([`crate::service::automation::TaskLoad`]).
+    /// The resource usage of the listed tasks ([`crate::service::automation::TaskLoad`]).
     TaskLoads = 90,
     /// One file of a backup ([`crate::volume::restore::FileQuery`]).
     ReadBackup = 68,
     /// Which of the listed paths the node lacks.
     MissingPaths = 91,
-    /// To which of the listed uploaded bind mounts tasks have written on the node.
+    /// Which of the listed uploaded bind mounts have been written to by tasks on the node.
     WrittenCopies = 97,
     /// The requests that the node's proxy has had in the last day.
     RequestHistory = 110,
@@ -92,7 +94,7 @@ pub enum Method {
     CheckAccessPort = 150,
     /// A page of the node's audit records.
     Audit = 145,
-    /// How full the node's audit journals are, and how far they were sent.
+    /// How full the node's audit journals are, and how much of them has been sent.
     AuditState = 146,
     /// A manager that has lost its log asks for a new Raft id
     /// ([`crate::control::RaftRejoinRequest`]).
@@ -103,8 +105,8 @@ pub enum Method {
     InspectPaths = 92,
     /// The memory of the node and of its tasks ([`crate::monitoring::readings::ReadMemory`]).
     Memory = 93,
-    /// What the node's Docker has of a project, or a step of its move. Request and answer are JSON
-    /// text.
+    /// A project's state in the node's Docker, or one step of its migration. Request and response
+    /// are JSON text.
     Docker = 170,
     /// A machine asks whether it may act as its node ([`crate::cluster::clones::AdmitMachine`]).
     AdmitMachine = 180,
@@ -122,11 +124,13 @@ pub enum Method {
     /// [`Self::NetFeed`] through a manager that does not lead, for a node that can't reach the
     /// leader.
     RelayedNetFeed = 190,
-    /// That manager's call to the leader. Its first frame is the id of the node.
+    /// The relaying manager's call to the leader for a relayed feed. Its first frame is the node's
+    /// id.
     ForwardedNetFeed = 191,
     /// Which directories have an SQLite file ([`crate::storage::sqlite::FindSqlite`]).
     FindSqlite = 192,
-    /// What the tasks of some routes respond ([`crate::route::probe::ProbeRoutes`]).
+    /// Probes the tasks of some routes, and returns their responses
+    /// ([`crate::route::probe::ProbeRoutes`]).
     ProbeRoutes = 193,
 }
 
@@ -135,8 +139,8 @@ pub enum Method {
 pub enum Access {
     /// Anyone, also without a certificate.
     Open,
-    /// A certificate that the cluster's root has signed. That proves little: it outlives a removal,
-    /// and a former manager can sign one for any id.
+    /// A certificate signed by the cluster's root CA. This proves little: a certificate stays valid
+    /// after its node is removed, and a former manager can sign one for any id.
     Certificate,
     /// The key of a node of the cluster.
     Node,
@@ -298,10 +302,10 @@ pub enum ErrorCode {
     ResourceExhausted,
     /// There is no leader or no quorum, or the peer is unreachable. The caller may try again later.
     Unavailable,
-    /// This node is not the leader; the caller may find it.
+    /// This node is not the leader; the caller may look for the leader and retry there.
     NotLeader,
     Internal,
-    /// The change may have taken effect: read before it is made again.
+    /// The change may have taken effect. Read the current state before retrying.
     OutcomeUnknown,
 }
 

@@ -5,20 +5,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// A question to a node, with its answer, its deadline and its bounds.
+/// A query to a node, with its response type, its deadline and its size limits.
 ///
 /// The caller sends one [`Self::Request`]. The node sends `Result<Frame, RpcError>`: once, or many
 /// times for a stream.
 pub trait NodeQuery: Send + Sync + 'static {
     const METHOD: Method;
-    /// Whether a question that got no answer may be sent again, to the node's other address.
+    /// Whether a query that got no response may be retried at the node's other address.
     const IS_REPEATABLE: bool = true;
-    /// Whether the call lasts, and must outlive a few seconds of silence on the network.
+    /// Whether the call is long-lived, and must survive a few seconds of network outage.
     const IS_LONG: bool = false;
 
-    /// The question as it is sent.
+    /// The request's wire type.
     type Request: Serialize + DeserializeOwned + Send + Sync;
-    /// The answer as it is sent. It is only the node's claim.
+    /// The response's wire type. It comes from the node, and has not been validated.
     type Frame: Serialize + DeserializeOwned + Send + Sync;
     /// The answer after [`Self::check`].
     type Answer: Send + 'static;
@@ -26,14 +26,14 @@ pub trait NodeQuery: Send + Sync + 'static {
     /// How long another node may take to answer, or to begin its stream.
     fn deadline(&self) -> Duration;
 
-    /// Whether a node that counts as down is asked too. That costs a wait, but perhaps only the
-    /// leader can't reach it.
+    /// Whether a node that is marked down is queried too. That may mean waiting for a timeout, but
+    /// the node may be unreachable only from the leader.
     fn asks_down_node(&self) -> bool;
 
     /// What is sent to the node.
     fn request(&self) -> Self::Request;
 
-    /// Bounds a frame, and makes its texts safe to show.
+    /// Checks a frame against its size limits, and makes its texts safe to show.
     ///
     /// # Errors
     /// The frame is too large, or not valid.

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 pub use crate::spec::autoscale::Autoscale;
 
-/// The digests that a service remembers as rolled back. The oldest is forgotten first.
+/// The maximum number of rolled-back digests that a service remembers. The oldest is dropped first.
 pub const ROLLED_BACK_MAX: usize = 32;
 
 /// The maximum number of characters of [`Note::text`].
@@ -62,7 +62,7 @@ pub struct TaskLoad {
     pub milli_cpus: u64,
     /// Without the caches that the kernel can drop.
     pub memory_bytes: u64,
-    /// How long before the answer the period of the sample began. A node of 0.1.0 does not tell.
+    /// How long before the response the sampling period began. A 0.1.0 node does not report this.
     #[serde(default, with = "Added::<9, 280>")]
     pub began_ms_ago: u64,
 }
@@ -72,24 +72,24 @@ pub struct TaskLoad {
 pub struct Automation {
     /// The autoscaler's latest note.
     pub scaling: Option<Note>,
-    /// The latest note about the tag that the service follows.
+    /// The latest note about automatic image updates.
     pub following: Option<Note>,
-    /// The images that the service was taken back from, oldest first. At most [`ROLLED_BACK_MAX`].
+    /// The images that the service was rolled back from, oldest first. At most [`ROLLED_BACK_MAX`].
     pub rolled_back: Vec<Digest>,
-    /// What was last done about a new task for which no node had the memory.
+    /// The latest note about how a new task was handled when no node had enough memory for it.
     #[serde(default, with = "Added::<10, 420>")]
     pub room: Option<Note>,
 }
 
 impl Automation {
-    /// The note that was written since `before`, if any. One write never has two.
+    /// The note that was written since `before`, if any. A single write never adds two notes.
     pub fn note_since(&self, before: &Self) -> Option<&Note> {
         let scaling = self.scaling.as_ref().filter(|_| self.scaling != before.scaling);
         let room = self.room.as_ref().filter(|_| self.room != before.room);
         scaling.or(room).or(self.following.as_ref().filter(|_| self.following != before.following))
     }
 
-    /// The last note about the count, and the last about the tag.
+    /// The latest note about autoscaling, and the latest about image updates.
     pub fn notes(&self) -> impl Iterator<Item = &Note> {
         self.scaling.iter().chain(&self.following)
     }
@@ -115,7 +115,7 @@ pub struct Note {
     pub at: Timestamp,
     /// One line for the user. It may quote a registry.
     pub text: String,
-    /// Whether it tells of something that keeps the leader from doing its job.
+    /// Whether the note reports a problem that blocks the automation.
     pub is_problem: bool,
 }
 
@@ -143,8 +143,8 @@ impl ServiceSpec {
         }
     }
 
-    /// Gives a user's spec the count that the autoscaler has chosen for the spec `before`, within
-    /// the new range.
+    /// Copies the autoscaler's replica count from the spec `before` into a user's new spec, clamped
+    /// to the new range.
     pub fn keep_autoscaled_replicas(&mut self, before: Option<&Self>) {
         if let Some((range, asked)) = self.autoscale.zip(self.autoscaled_replicas()) {
             let kept = before.and_then(Self::autoscaled_replicas).unwrap_or(asked);
@@ -152,8 +152,8 @@ impl ServiceSpec {
         }
     }
 
-    /// The first mount with data that belongs to one task or one node. A new replica would start
-    /// without that data, and a removed one would take its share out of service.
+    /// The first mount whose data belongs to one task or one node. A new replica would start
+    /// without that data, and removing a replica would make its part of the data unavailable.
     pub fn local_data(&self) -> Option<&Mount> {
         self.task.container.mounts.iter().find(|mount| match &mount.kind {
             MountKind::Volume { name, .. } => {

@@ -1,8 +1,8 @@
-//! Runs a template of Go under a budget.
+//! Runs a Go template under a resource budget.
 //!
-//! A template can loop, recurse and double its values, and the library bounds none of that
-//! together. So the parsed tree gets a call of [`PAY`] after every expression, and the run ends
-//! when the budget is spent.
+//! A template can loop, recurse and double its values, and the library does not limit their
+//! combined cost. So a call to [`PAY`] is inserted after every expression in the parsed tree, and
+//! the run is aborted when the budget is spent.
 
 use gotmpl::parse::{
     ActionNode, CommandNode, DefineNode, Expr, ListNode, Node, Number, Parser, PipeNode, Pos,
@@ -25,8 +25,8 @@ const AT_LINE: &str = " line";
 const MAIN: &str = " main";
 /// What one evaluated expression costs, on top of the bytes of its value.
 const STEP_BYTES: usize = 32;
-/// The most `else if` branches. The library's parser recurses for each, without a bound, and takes
-/// 7 KiB of stack for it if unoptimized.
+/// The maximum number of `else if` branches. The library's parser recurses for each branch without
+/// a limit, using 7 KiB of stack each time in an unoptimized build.
 const ELSE_IFS_MAX: usize = 64;
 /// The widest padding that the library's `printf` makes.
 const PRINTF_WIDTH_MAX: usize = 1 << 16;
@@ -37,8 +37,8 @@ const PRINTF_PRECISION_MAX: u64 = 1_000;
 /// so they must be short.
 const NAME_BYTES_MAX: usize = 256;
 const FIELDS_MAX: usize = 8;
-/// The first of the last 256 code points. They stand for bytes that are not valid UTF-8, because
-/// the library takes only UTF-8.
+/// The first of the last 256 code points. These represent bytes that are not valid UTF-8, because
+/// the library accepts only UTF-8.
 const RAW_BYTES: u32 = 0x10_FF00;
 
 /// Why a template has no result. It never quotes the template or a value, which may be secret.
@@ -73,7 +73,8 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    /// `lookups` names further functions of one text, which the caller of [`Self::run`] answers.
+    /// `lookups` names additional functions that take one string argument. The caller of
+    /// [`Self::run`] supplies their results.
     pub(crate) fn parse(source: &[u8], lookups: &[&'static str]) -> Result<Self, TemplateFailure> {
         let source = encode(source);
         let actions = source.split("{{").map(|part| part.trim_start_matches('-').trim_start());
@@ -93,8 +94,8 @@ impl Program {
         Ok(Self { template, run })
     }
 
-    /// The result for the fields in `data`. Every step, value and byte of output is taken from
-    /// `bytes_left`.
+    /// Renders the template with the fields in `data`. Every step, value and output byte is charged
+    /// to `bytes_left`.
     ///
     /// `lookup` gets the name of a function and its argument. It returns `None` if that names no
     /// file.
@@ -105,8 +106,8 @@ impl Program {
         bytes_left: &mut usize,
     ) -> Result<Vec<u8>, TemplateFailure> {
         self.run.lock().bytes_left = *bytes_left;
-        // The library's functions can't borrow `lookup`. So a round notes what it asks for, and the
-        // next one has the answers. All rounds share the budget.
+        // The library's functions can't borrow `lookup`. So each round records the lookups that it
+        // needs, and the next round runs with their results. All rounds share the budget.
         loop {
             let mut output = Output { text: String::new(), run: &self.run };
             let result = self.template.execute_template_fmt(&mut output, MAIN, data);
@@ -142,9 +143,9 @@ fn parse_tree(source: &str) -> Result<(ListNode, Vec<DefineNode>), TemplateFailu
     })
 }
 
-/// The library silently drops all text after a stray `{{end}}`, and accepts a block that never
-/// ends. An action that is appended to the source is the last one at the top level only if neither
-/// happens.
+/// The library silently drops all text after a stray `{{end}}`, and accepts a block that is never
+/// closed. To detect both, this appends an action to the source, and checks that it is parsed as
+/// the last top-level action.
 fn check_balance(source: &str) -> Result<(), TemplateFailure> {
     let lines = source.matches('\n').count() + 1;
     let parsed = parse_tree(&format!("{source}\n{{{{0}}}}"));
@@ -260,8 +261,8 @@ fn join(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
     Ok(words.join(separator).into())
 }
 
-/// Pays for the largest result before it is made: each verb can pad, and can repeat the longest
-/// argument.
+/// Charges the budget for the largest possible result before formatting: each verb can add padding,
+/// and can repeat the longest argument.
 fn printf(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
     let Some((format, values)) = args.split_first() else { return Ok("".into()) };
     let format = format.as_str().unwrap_or_default();
@@ -284,7 +285,8 @@ fn printf(run: &mut Run, args: &[Value]) -> gotmpl::Result<Value> {
     gotmpl::execute(&format!("{{{{printf{list}}}}}"), &Value::List(args.into())).map(Value::from)
 }
 
-/// Looks at all of `format`, so that it does not depend on how the library splits that into verbs.
+/// Scans all of `format`, so that the result does not depend on how the library splits it into
+/// verbs.
 fn has_large_precision(format: &str, values: &[Value]) -> bool {
     let is_large = |number: u64| number > PRINTF_PRECISION_MAX;
     let is_written = format.split('.').skip(1).any(|text| {
@@ -304,8 +306,8 @@ fn check_names<T: AsRef<str>>(pos: Pos, names: &[T]) -> Result<(), TemplateFailu
     fits.then_some(()).ok_or(TemplateFailure { line: pos.line, problem })
 }
 
-/// Makes every expression below `list` pay, and every action note its line. The parser bounds the
-/// depth.
+/// Instruments `list`, so that every expression charges the budget and every action records its
+/// line. The parser limits the recursion depth.
 fn meter_list(list: &mut ListNode, lookups: &[&str]) -> Result<(), TemplateFailure> {
     // An empty body of a loop must cost something too.
     let mut nodes = Vec::from_iter(list.nodes.is_empty().then(|| note_line(list.pos)));
@@ -389,7 +391,7 @@ fn pipe_of(command: CommandNode) -> PipeNode {
     PipeNode { pos: command.pos, decl: Vec::new(), commands: vec![command], is_assign: false }
 }
 
-/// Any bytes as text, so that [`decode`] gives them back.
+/// Encodes arbitrary bytes as text, reversibly: [`decode`] restores them.
 fn encode(bytes: &[u8]) -> String {
     let raw = |byte: u8| char::from_u32(RAW_BYTES + u32::from(byte));
     let mut text = String::with_capacity(bytes.len());

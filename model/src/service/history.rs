@@ -5,14 +5,15 @@ use crate::{Author, IdentityId, ServiceMode, ServiceSpec, Timestamp, codec};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Earlier versions that a service keeps.
+/// The maximum number of earlier versions that a service keeps.
 const VERSIONS_MAX: usize = 10;
 
 /// Maximum encoded size of a service's earlier versions, which every write of the service carries.
 /// The last completed version is kept even if it alone is larger.
 const BYTES_MAX: usize = 64 << 10;
 
-/// The versions of a spec. A change of the replicas or of the registry's credentials makes none.
+/// The version history of a spec. Changing only the replica count or the registry credentials does
+/// not create a version.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct History {
     /// How many versions came before the current one.
@@ -23,15 +24,17 @@ pub struct History {
     pub author: Option<Arc<Author>>,
     /// Oldest first.
     pub earlier: Vec<SpecVersion>,
-    /// Set by the store if the last user to change the spec was no admin. It outlasts the versions
-    /// that the cluster makes itself, and those that only bring new data of a secret.
+    /// Set by the store if the last user to change the spec was not an admin. It is preserved
+    /// across versions that the cluster creates itself, and versions that only update a secret's
+    /// data.
     #[serde(default, with = "Added::<9, 801>")]
     pub deployer: Option<IdentityId>,
     /// The [`SpecVersion::number_in_stack`] of the current version.
     #[serde(default, with = "Added::<10, 450>")]
     pub number_in_stack: Option<u64>,
-    /// The current version came from a rollback. This is set by a later change that makes no
-    /// version, such as scaling, because that may clear the service's update status.
+    /// Whether the current version came from a rollback. It is set only by a later change that
+    /// creates no version, such as scaling, because such a change may clear the service's update
+    /// status.
     #[serde(default, with = "Added::<11, 50>")]
     pub is_rollback: bool,
 }
@@ -83,7 +86,8 @@ impl History {
         self.earlier.iter().rfind(|version| version.rollout == Rollout::Completed)
     }
 
-    /// Adds the version that ends `now`. The last completed one always stays, for `abort`.
+    /// Adds the version that is replaced at `now`. The last completed version is always kept,
+    /// because `abort` needs it.
     pub fn push(&mut self, version: SpecVersion, now: Timestamp) {
         (self.replaced, self.changed_at, self.author) = (version.number, Some(now), None);
         (self.number_in_stack, self.is_rollback) = (None, false);
@@ -105,9 +109,10 @@ impl History {
     }
 }
 
-/// The spec of `version` with the replicas of `current`, and with its login if the registry is the
-/// same. A version with local data never gets the autoscaler's count, and data that had one writer
-/// never gets the replicas of a spec without that data.
+/// Returns the spec of `version` with the replica count of `current`, and with the registry login
+/// of `current` if the registry is the same. There are two exceptions for the count. A version with
+/// local data never gets the autoscaler's count, and a version whose data had one writer never gets
+/// the count of a spec without that data.
 pub fn restored(version: &ServiceSpec, current: &ServiceSpec) -> ServiceSpec {
     let (then, today) = (&version.task, &current.task);
     let adds_writers = matches!(version.mode, ServiceMode::Replicated { replicas: 0 | 1 })

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where the update of a service stands.
+/// The state of a service's update.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
@@ -33,7 +33,7 @@ pub enum UpdateState {
     Completed,
     /// The previous spec is being restored: the update failed, or the user asked for it.
     RollbackStarted,
-    /// A rollback that failed itself; waits for the user.
+    /// The rollback has itself failed, and waits for the user.
     RollbackPaused,
     /// Every slot runs the spec before the update.
     RollbackCompleted,
@@ -80,11 +80,11 @@ pub struct UpdateStatus {
     /// The user has paused the update. A change that replaces no task does not resume it.
     pub held: bool,
     /// The default deadline has paused the update while a task with data is still starting. The
-    /// update goes on when that start ends.
+    /// update resumes once that task is no longer starting.
     pub awaits_start: bool,
     /// The update is held at a canary until the user promotes or aborts it.
     pub canary: Option<Canary>,
-    /// The numbers by which requests have failed the release, or promoted its canary.
+    /// The request counts that caused the release to fail, or its canary to be promoted.
     #[serde(default, with = "crate::codec::Added::<9, 262>")]
     pub score: Option<crate::route::traffic_poll::Score>,
 }
@@ -142,7 +142,7 @@ impl UpdateStatus {
         }
     }
 
-    /// A return to the spec before, for the reason in `message`.
+    /// The status of a rollback to the previous spec, with the reason in `message`.
     pub const fn rolling_back(started_at: Timestamp, message: String) -> Self {
         Self {
             state: UpdateState::RollbackStarted,
@@ -165,7 +165,8 @@ pub struct Service {
     pub spec: ServiceSpec,
     /// The spec before the last update, for `rollback`.
     pub previous_spec: Option<Box<ServiceSpec>>,
-    /// Counts the changes of [`ServiceSpec::task`]; a task made from an older count is out of date.
+    /// Incremented whenever [`ServiceSpec::task`] changes. A task created from an older value is
+    /// out of date.
     pub spec_version: u64,
     /// Progress of the last update, if there was one.
     pub update_status: Option<UpdateStatus>,
@@ -173,7 +174,7 @@ pub struct Service {
     pub vips: Vec<ServiceVip>,
     /// The published ports, with the numbers that were assigned.
     pub ports: Vec<PortConfig>,
-    /// Being removed: tasks are stopped first, then the object goes.
+    /// The service is being removed: its tasks are stopped first, and then the object is deleted.
     pub pending_delete: bool,
     pub rebalance: crate::spec::placement::Rebalance,
     /// When a job was last run again.
@@ -183,13 +184,14 @@ pub struct Service {
     pub history: History,
     /// The runs of a scheduled job. Lists of services leave them out.
     pub runs: Runs,
-    /// Which defaults fill in what its spec leaves open.
+    /// Which defaults apply to settings that the spec leaves unset.
     #[serde(default, with = "crate::codec::Added::<9, 225>")]
     pub defaults: Defaults,
     /// Set by the store. Read it with [`Self::stack`].
     #[serde(default, with = "crate::codec::Added::<9, 630>")]
     pub stack: crate::RecordedStack,
-    /// Its stack's last deployment has found that two tasks may write its volumes during an update.
+    /// The stack's last deployment determined that two tasks may write the service's volumes during
+    /// an update.
     #[serde(default, with = "crate::codec::Added::<11, 167>")]
     pub may_share_volumes: bool,
 }
@@ -200,30 +202,29 @@ impl Service {
         self.stack.name(&self.spec.labels)
     }
 
-    /// The trial of the current spec, if there is one.
+    /// The canary of the current spec, if there is one.
     pub fn canary(&self) -> Option<Canary> {
         self.update_status.as_ref()?.canary
     }
 
-    /// Whether the task runs a version that is being tried. Such a task gets requests only from the
-    /// proxies.
+    /// Whether the task runs the canary version. Such a task gets requests only from the proxies.
     pub fn is_canary(&self, task: &Task) -> bool {
         self.canary().is_some_and(|canary| task.spec_version > canary.stable_version)
     }
 
-    /// The spec of the tasks that run beside a canary.
+    /// The spec of the stable tasks that run alongside a canary.
     pub fn stable_spec(&self) -> Option<ServiceSpec> {
         Some(history::restored(self.canary().and(self.last_good_spec())?, &self.spec))
     }
 
     /// Whether the service has a route and no data of its own, and so gets the
-    /// [defaults](route_defaults) of such a one.
+    /// [defaults](route_defaults) for routed services.
     pub fn has_route_defaults(&self) -> bool {
         self.defaults.apply_to(&self.spec)
     }
 
-    /// Whether a failed update goes back unless the spec says otherwise: the service has no data,
-    /// and has a route or belongs to a stack.
+    /// Whether a failed update is rolled back unless the spec says otherwise. That is the case if
+    /// the service has no data, and either has a route or belongs to a stack.
     pub fn rolls_back_by_default(&self) -> bool {
         self.has_route_defaults()
             || (self.stack().is_some() && self.defaults.may_roll_back(&self.spec))
@@ -255,8 +256,8 @@ impl Service {
         }
     }
 
-    /// How long a task that is to stop may finish the requests of its routes. `others_serve`:
-    /// another task takes the new requests meanwhile.
+    /// The connection draining timeout: how long a stopping task may take to finish its routes'
+    /// requests. `others_serve` says whether another task takes new requests meanwhile.
     pub fn drain_timeout(&self, others_serve: bool) -> Duration {
         match self.spec.drain_timeout_ms {
             Some(ms) => Duration::from_millis(ms),
@@ -306,13 +307,13 @@ impl Service {
         if rolls_back { self.rollback_config() } else { self.update_config() }
     }
 
-    /// The times for which a task of an update must serve.
+    /// How long a new task must serve before the update counts it as successful.
     pub fn proof_times(&self) -> ProofTimes {
         ProofTimes { min_healthy_ns: self.rollout().min_healthy_ns(), window_ns: self.window_ns() }
     }
 
-    /// The monitor window of a new task. The default one grows until the readiness probe can fail
-    /// within it.
+    /// The monitor window of a new task. The default window is extended until it is long enough for
+    /// the readiness probe to fail.
     pub fn window_ns(&self) -> u64 {
         const SPARE_NS: u64 = 1_000_000_000;
         const GROWN_MAX_NS: u64 = 3_600_000_000_000;
@@ -327,10 +328,10 @@ impl Service {
         needed.saturating_add(SPARE_NS).min(GROWN_MAX_NS).max(window)
     }
 
-    /// A new task starts beside the old one. A named volume rules that out, and so does
-    /// `--on-partition stop`, which promises that a slot never runs twice. Under the defaults of a
-    /// route, tasks may share a volume that they only read. Volumes that are declared for several
-    /// writers are shared during an update, but not while they move to another node.
+    /// Whether a new task starts before the old one stops. A named volume rules that out, and so
+    /// does `--on-partition stop`, which guarantees that a slot never runs twice. With the route
+    /// defaults, tasks may share a volume that they only read. Volumes that are declared for
+    /// several writers are shared during an update, but not while they move to another node.
     pub fn starts_first(&self) -> bool {
         self.starts_first_by(&self.rollout())
             && (!self.shares_written_volumes() || self.unfinished_update().is_some())
@@ -360,16 +361,17 @@ impl Service {
         self.history.earlier.iter().cloned().chain([self.current_version()])
     }
 
-    /// The version that people know by this number. If the history has the number several times, as
+    /// The version with this user-visible number. If the history has the number several times, as
     /// after a rollback, this is the newest of those entries.
     pub fn version_shown_as(&self, number: u64) -> Option<SpecVersion> {
         self.versions().filter(|version| version.shown_number() == number).last()
     }
 
-    /// Replaces the spec and returns the old one. The history notes whether that has `failed`.
+    /// Replaces the spec and returns the old one. The history records whether the old spec has
+    /// `failed`.
     ///
-    /// A return to an earlier image counts as a rollback of the present one, whichever command has
-    /// made it.
+    /// Returning to an earlier image counts as rolling back the current image, whichever command
+    /// made the change.
     pub fn set_spec(&mut self, spec: ServiceSpec, failed: bool, now: Timestamp) -> ServiceSpec {
         let versions = self.history.earlier.iter().map(|version| &*version.spec);
         let mut earlier = versions.chain(self.previous_spec.as_deref());
@@ -428,8 +430,9 @@ impl Service {
         previous.is_some_and(|previous| history::restored(previous, &self.spec) == self.spec)
     }
 
-    /// The spec that a user's rollback returns to. For Shoal's clients, which are strict, that is
-    /// the previous version with the current replicas. Docker's clients undo the last change.
+    /// The spec that a user's rollback returns to. For Shoal's clients, which set `is_strict`, that
+    /// is the previous version with the current replica count. For Docker's clients, a rollback
+    /// undoes the last change.
     pub fn rollback_spec(&self, is_strict: bool) -> Option<ServiceSpec> {
         let previous = self.previous_spec.as_deref()?;
         Some(if !is_strict {

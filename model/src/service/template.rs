@@ -1,11 +1,12 @@
-//! Placeholders in the environment, the host name and the mounts of a service: `{{.Task.Slot}}`, in
-//! Docker's words.
+//! Placeholders such as `{{.Task.Slot}}`, in Docker's syntax, in a service's environment, host name
+//! and mounts.
 //!
-//! A short spec can name a long value many times. So every public function expands a whole spec or
-//! file under one budget, and none expands a single text.
+//! A short spec can reference a long value many times, and so expand to a huge size. So every
+//! public function expands a whole spec or file under one budget, and none expands a single text.
 //!
-//! A text of placeholders alone is filled in piece by piece, some of them only when its task has a
-//! node. Any other text, and every file, is run as a template of Go.
+//! A text that uses only simple placeholders is expanded by substitution; some placeholders are
+//! filled in only once the task has a node. Any other text, and every file, is run as a Go
+//! template.
 
 pub use crate::service::go_template::TemplateFailure;
 
@@ -20,20 +21,22 @@ use std::fmt;
 const OPEN: &str = "{{";
 const CLOSE: &str = "}}";
 
-/// Bytes of all values that the placeholders of one task's spec stand for: 1 MiB.
+/// The maximum total bytes of the values that one task's placeholders expand to: 1 MiB.
 pub const VALUES_BYTES_MAX: usize = 1 << 20;
 
-/// The bound in [`for_node`], which is a rule of the store. No spec of 1 MiB reaches it with host
-/// names of ordinary length, so managers without this bound decide alike.
+/// The size limit in [`for_node`], which the store runs when it applies an entry. No 1 MiB spec
+/// reaches the limit with host names of ordinary length, so managers that lack the limit get the
+/// same result.
 const NODE_VALUES_BYTES_MAX: usize = 4 << 20;
 
-/// The longest host name of Linux, which stands in for a text of a node that is not known yet.
+/// The length assumed for a node's values before the node is known. It is the maximum length of a
+/// Linux host name.
 const NODE_TEXT_BYTES: usize = 64;
 
-/// The digits of the highest slot.
+/// The number of digits in the highest slot number.
 const SLOT_BYTES: usize = 6;
 
-/// The budget of one templated file. A secret that it includes is paid for three times: read,
+/// The budget for one templated file. An included secret is charged three times: when it is read,
 /// passed on and written.
 const FILE_BUDGET_BYTES: usize = 4 * TASK_FILES_BYTES_MAX;
 
@@ -211,7 +214,7 @@ impl<'a> Placeholder<'a> {
         }
     }
 
-    /// A value as long as the longest that a task of `spec` gets.
+    /// A dummy value as long as the longest value that any task of `spec` can get.
     pub fn longest(self, spec: &ServiceSpec) -> String {
         let bytes = match self {
             Self::ServiceLabel(key) => return spec.labels.get(key).cloned().unwrap_or_default(),
@@ -254,11 +257,11 @@ type Piece<'a> = (&'a str, Option<(Placeholder<'a>, &'a str)>);
 struct Budget(usize);
 
 impl Budget {
-    /// Runs a text that is more than placeholders. Those of `.Node` stay as they are, for
-    /// [`for_node`].
+    /// Runs a text that has template logic beyond simple placeholders. `.Node` placeholders are
+    /// left in place for [`for_node`].
     ///
-    /// The budget is charged the most that the text could add, so [`added_bytes`] holds whichever
-    /// branch a task takes.
+    /// The budget is charged the most that the text could add, so [`added_bytes`] is a valid limit
+    /// whichever branch a task takes.
     fn run(
         &mut self,
         text: &str,
@@ -277,9 +280,9 @@ impl Budget {
         Ok(String::from_utf8_lossy(&made?).into_owned())
     }
 
-    /// Replaces the placeholders for which `value` has a value. A text that is more than
-    /// placeholders is run if there are `labels`. Otherwise it stays as it is: it is the result of
-    /// an earlier round.
+    /// Replaces the placeholders for which `value` returns a value. A text with template logic
+    /// beyond simple placeholders is run if `labels` is given. Otherwise that text is left
+    /// unchanged, because it is the output of an earlier round.
     fn fill<'a>(
         &mut self,
         texts: impl Iterator<Item = &'a mut String>,
@@ -311,11 +314,11 @@ impl Budget {
     }
 }
 
-/// The container that `task` would have if it were made from the service's present spec; `None`:
-/// that spec's own.
+/// The container spec that `task` would have if it were created from the service's current spec.
+/// `None` means the service's container spec, unchanged.
 ///
-/// `node` fills in the volumes of a task that has its node from the start. Its other placeholders
-/// stay for [`for_node`].
+/// `node` is used to expand the volumes of a task whose node is known at creation. The task's other
+/// node placeholders are left for [`for_node`].
 ///
 /// # Errors
 /// The values have more than [`VALUES_BYTES_MAX`].
@@ -355,15 +358,14 @@ pub fn for_node(spec: &ContainerSpec, node: &Node) -> Result<Option<ContainerSpe
 /// has no placeholders.
 ///
 /// # Errors
-/// That is more than [`VALUES_BYTES_MAX`].
+/// The added bytes would exceed [`VALUES_BYTES_MAX`].
 pub fn added_bytes(spec: &ServiceSpec) -> Result<Option<usize>, TooLarge> {
     if !has_placeholders(&spec.task.container) {
         return Ok(None);
     }
     let mut made = spec.task.container.clone();
     let mut budget = Budget(VALUES_BYTES_MAX);
-    // The value of a label can bring placeholders of `.Node` along, which the second round fills
-    // in.
+    // A label's value can itself contain `.Node` placeholders, which the second round fills in.
     for of_node in [false, true] {
         let value = |it: Placeholder<'_>| (it.is_of_node() == of_node).then(|| it.longest(spec));
         budget.fill(texts_mut(&mut made), &value, (!of_node).then_some(&spec.labels))?;
@@ -383,8 +385,8 @@ pub fn check_file(data: &[u8]) -> Result<(), TemplateFailure> {
 /// The data of a secret or config, run as a template of Go with Swarm's functions. `labels` are
 /// those of the service.
 ///
-/// `spent` grows by the cost of the run in bytes, also if it fails: its template, its steps, its
-/// values and its result.
+/// The cost of the run in bytes is added to `spent`, even if the run fails. It covers the template,
+/// its steps, its values and its result.
 ///
 /// # Errors
 /// The line and what is wrong there. The data is never quoted.
@@ -408,7 +410,8 @@ pub fn for_file(
     made
 }
 
-/// The labels, unless `template` never names them: they can be large, and each run copies them.
+/// Returns the labels, or none if `template` never refers to them. Labels can be large, and each
+/// run copies them.
 fn readable<'a>(labels: &'a Labels, template: &[u8]) -> &'a Labels {
     const NAME: &[u8] = b"Labels";
     static NONE: Labels = Labels::new();
@@ -437,8 +440,8 @@ fn fields(labels: &Labels, value: &dyn Fn(&str, Placeholder<'_>) -> Option<Strin
     ])
 }
 
-/// `text` with its braces escaped, if it can only be a template for another program: it is not
-/// valid here, and names none of `.Service`, `.Node` and `.Task`.
+/// Returns `text` with its braces escaped if it must be a template for another program, that is, if
+/// it is not valid here and refers to none of `.Service`, `.Node` and `.Task`.
 pub fn escape_foreign(text: &str) -> Option<String> {
     let is_foreign = text.contains(OPEN)
         && ![".Service", ".Node", ".Task"].iter().any(|own| text.contains(own))
@@ -460,7 +463,7 @@ pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, TemplateE
     }
     let mut example = spec.clone();
     let mut budget = Budget(VALUES_BYTES_MAX);
-    // A template may take a part of a value, so its examples have a real length.
+    // A template may slice a value, so the example values have realistic lengths.
     let lifelike = |it: Placeholder<'_>| {
         let text = it.longest(service);
         let is_name = it == Placeholder::TaskName;
@@ -473,8 +476,8 @@ pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, TemplateE
     let mut for_first_slot = Budget(VALUES_BYTES_MAX);
     for text in texts_mut(&mut example) {
         let Err(unknown) = pieces(text) else { continue };
-        // The first slot is shorter than its example, and a template that fails for it would never
-        // get a task.
+        // Also try the first slot, whose number is shorter than the example's. A service whose
+        // template fails for that slot would never get a task.
         let made = for_first_slot.run(text, &service.labels, &first_slot);
         let made = made.and_then(|_| budget.run(text, &service.labels, &lifelike));
         let made = made.map_err(|why| TemplateError::NoTemplate { unknown, why: Box::new(why) })?;
@@ -494,8 +497,8 @@ pub fn example(service: &ServiceSpec) -> Result<Option<ContainerSpec>, TemplateE
     Ok(Some(example))
 }
 
-/// The name of a volume with the values that `service` itself gives: its name and its labels. Other
-/// placeholders stay.
+/// Expands a volume name with the values that `service` itself provides: its name and its labels.
+/// Other placeholders are left in place.
 ///
 /// # Errors
 /// The values have more than [`VALUES_BYTES_MAX`].
@@ -516,8 +519,9 @@ fn value_in_spec(placeholder: Placeholder<'_>, service: &ServiceSpec) -> Option<
     }
 }
 
-/// The name that a volume of the first task gets, in the rounds of [`remade`]. The name of a volume
-/// becomes that of a directory, so it has the real values of the spec.
+/// The name that a volume of the first task gets, expanded in the same rounds as in [`remade`]. A
+/// volume's name becomes a directory name, so this uses the spec's real values rather than
+/// examples.
 fn example_volume_name(
     name: &str,
     service: &ServiceSpec,
@@ -543,9 +547,9 @@ fn example_volume_name(
     Ok(made)
 }
 
-/// A template runs before its task has a node, so it can only print the fields of `.Node`, for
-/// [`for_node`] to find in what it has `made`. A condition or a function would silently get the
-/// placeholder in place of the value.
+/// A template runs before its task has a node, so it may only print `.Node` fields; [`for_node`]
+/// later finds those placeholders in the output `made`. A condition or a function would silently
+/// operate on the placeholder instead of the value.
 fn check_use_of_node(text: &str, made: &str) -> Result<(), TemplateError> {
     let actions = text.split(OPEN).skip(1).filter_map(|part| part.split(CLOSE).next());
     let is_plain = |action: &str| {
@@ -560,7 +564,7 @@ fn check_use_of_node(text: &str, made: &str) -> Result<(), TemplateError> {
 /// An option may hold a password, so an error quotes only its key.
 fn check_volume(mount: &Mount, is_global: bool) -> Result<(), TemplateError> {
     let MountKind::Volume { name, options, labels, .. } = &mount.kind else { return Ok(()) };
-    // How many volumes a text needs: one, one for each slot, one for each task.
+    // How many distinct volumes a text implies: one in total, one per slot, or one per task.
     let grain = |text: &str| {
         let mut finest = 0;
         let mut of_node = false;
@@ -598,8 +602,9 @@ fn has_placeholders(spec: &ContainerSpec) -> bool {
     texts(spec).chain(volume_settings(spec)).any(|text| text.contains(OPEN))
 }
 
-/// The values of the volumes' options and labels, and their names if asked for. [`for_node`] leaves
-/// options and labels alone, because it is a rule of the store, which is frozen.
+/// The values of the volumes' options and labels, and their names if requested. [`for_node`] does
+/// not expand options and labels, because the store runs it when applying entries, so its behaviour
+/// can't change.
 fn volume_texts_mut(
     spec: &mut ContainerSpec,
     with_names: bool,

@@ -11,11 +11,11 @@ pub struct Autoscale {
     /// At least 1.
     pub min: u64,
     pub max: u64,
-    /// The mean use to aim for, as a share of a task's limit, or else of its reservation, or else
-    /// of one CPU. Without any target, this one has its default.
+    /// The target for average CPU usage, as a percentage of a task's limit, or else of its
+    /// reservation, or else of one CPU. If no target at all is set, the default CPU target applies.
     pub cpu_percent: Option<u8>,
-    /// The mean use of memory to aim for, as a share of a task's limit, or else of its reservation.
-    /// The task must have one of the two.
+    /// The target for average memory usage, as a percentage of a task's limit, or else of its
+    /// reservation. The task must have a limit or a reservation.
     pub memory_percent: Option<u8>,
     /// See [`Self::down_delay`].
     pub down_delay_ms: Option<u64>,
@@ -35,7 +35,8 @@ impl Autoscale {
         self.cpu_percent.or(self.memory_percent.is_none().then_some(70))
     }
 
-    /// How long fewer replicas must have been enough before any is removed.
+    /// The scale-down delay: how long fewer replicas must have been sufficient before any is
+    /// removed.
     pub fn down_delay(&self) -> Duration {
         Duration::from_millis(self.down_delay_ms.unwrap_or(300_000))
     }

@@ -108,7 +108,8 @@ pub enum SettingError {
     UlimitOrder { name: &'static str, soft: i64, hard: i64 },
 }
 
-/// In an extra line of /etc/hosts, it stands for the address of the container's host.
+/// A special address in an extra /etc/hosts line that stands for the address of the container's
+/// host.
 pub const HOST_GATEWAY: &str = "host-gateway";
 
 /// Whether an extra line of /etc/hosts may have this as its address.

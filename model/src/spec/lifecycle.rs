@@ -1,5 +1,5 @@
-//! How the containers of a service live: as Swarm's tasks do, or as Compose's containers do. See
-//! docs/reference/lifecycle.md.
+//! The lifecycle of a service's containers: either like Swarm's tasks, or like Compose's
+//! containers. See docs/reference/lifecycle.md.
 
 use crate::TaskId;
 use crate::codec::Added;
@@ -11,7 +11,7 @@ pub const ANONYMOUS_VOLUMES_MAX: usize = 8;
 /// The longest label of a name in DNS.
 const HOSTNAME_BYTES_MAX: usize = 63;
 
-/// The rules by which the containers of a service live.
+/// The lifecycle rules for a service's containers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Lifecycle {
     /// Each container starts afresh, and gets connections only once it is ready.
@@ -22,21 +22,22 @@ pub enum Lifecycle {
     Compose,
 }
 
-/// What the leader tells a node about the life of one task.
+/// The lifecycle settings that the leader sends to a node for one task.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct TaskTerms {
     pub start_grace: StartGrace,
-    /// The earlier task of the slot whose anonymous volumes this one gets, if that has ended on the
-    /// same node.
+    /// The slot's earlier task whose anonymous volumes this task inherits, provided that the
+    /// earlier task ended on the same node.
     pub inherits_from: Option<TaskId>,
     /// If the program exits with 0 on its own, its node does not restart it. The leader then
     /// decides whether the service is a job.
     pub may_complete: bool,
     /// Other services are updated once this task is ready, and may exit if they can't reach it. So
-    /// without a check of its own, it first gets some time to listen on a port.
+    /// if the task has no health check of its own, it is first given some time to start listening
+    /// on a port.
     pub is_awaited: bool,
-    /// The services that the task's service depended on when the task was made, also through
-    /// others. At a shutdown, their containers stop after this task's.
+    /// The services that the task's service depended on, directly or transitively, when the task
+    /// was created. At shutdown, their containers stop after this task's.
     #[serde(default, with = "Added::<11, 54>")]
     pub depends_on: Vec<String>,
 }
@@ -51,7 +52,8 @@ pub enum StartGrace {
     Unlimited,
 }
 
-/// A volume without a name of the user's, such as an image's `VOLUME`, which a slot keeps.
+/// A volume that the user has not named, such as an image's `VOLUME`, and that a slot keeps across
+/// tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnonymousVolume {
     /// The absolute path in the container.

@@ -52,10 +52,10 @@ pub struct ServiceSpec {
     /// How a node treats the tasks when it loses the managers. See
     /// [`Self::effective_on_partition`].
     pub on_partition: Option<OnPartition>,
-    /// Silence of a node after which this service's tasks are replaced, in milliseconds; `None`:
-    /// the cluster's.
+    /// How long a node may be unreachable before this service's tasks are replaced, in
+    /// milliseconds. `None` means the cluster's node timeout.
     pub down_limit_ms: Option<u64>,
-    /// The services that its tasks run near or apart from, those of `near` first.
+    /// The service's affinities (`near`), followed by its anti-affinities (`apart`).
     pub affinities: Vec<crate::spec::placement::Affinity>,
     #[serde(default, with = "crate::codec::Setting::<10, 12>")]
     pub together: crate::spec::placement::Together,
@@ -63,14 +63,14 @@ pub struct ServiceSpec {
     pub auto_rebalance: bool,
     /// How long a node must be stable before tasks are moved to it. `None`: the default.
     pub rebalance_after_ms: Option<u64>,
-    /// Credentials for the registry of the image, as clients send them (`X-Registry-Auth`). They
-    /// travel to the nodes of the service's tasks, are kept on no disk but encrypted in Raft's, and
-    /// are never shown. Another spec or a task gets them only through
+    /// Credentials for the image's registry, as clients send them (`X-Registry-Auth`). They are
+    /// sent to the nodes of the service's tasks, are stored on disk only in Raft's encrypted data,
+    /// and are never shown. Another spec or a task gets them only through
     /// [`crate::spec::registry_login`].
     pub registry_auth: Option<Redacted<String>>,
-    /// The user has set [`Self::rollback`]. Otherwise rollbacks go by [`Self::update`].
+    /// Whether the user has set [`Self::rollback`]. If not, rollbacks use [`Self::update`].
     pub has_rollback: bool,
-    /// Each place of [`Self::mode`] runs to completion once.
+    /// Makes the service a job: each slot or node of [`Self::mode`] runs to completion once.
     pub job: Option<Job>,
     /// The job runs at these times, and not when it is created or changed.
     pub schedule: Option<Schedule>,
@@ -80,8 +80,8 @@ pub struct ServiceSpec {
     /// Failing requests to the service's routes neither roll an update back nor abort a canary.
     #[serde(default, with = "crate::codec::Setting::<9, 260>")]
     pub ignores_requests: bool,
-    /// A canary is promoted once it has served for this many milliseconds, if its requests are
-    /// enough and no worse.
+    /// A canary is promoted automatically once it has served for this many milliseconds, if it has
+    /// had enough requests and did no worse than the stable version.
     #[serde(default, with = "crate::codec::Setting::<9, 261>")]
     pub promote_after_ms: Option<u64>,
     /// The service becomes a job if its program exits with 0 during its stack's first deployment of
@@ -90,25 +90,26 @@ pub struct ServiceSpec {
     pub may_be_job: bool,
     /// The leader chooses the replicas of [`Self::mode`].
     pub autoscale: Option<crate::spec::autoscale::Autoscale>,
-    /// The seconds between two looks at the tag of the image. A new digest starts an update.
+    /// The interval, in seconds, at which the image's tag is checked. A new digest starts an
+    /// update.
     pub follow_image_s: Option<u32>,
     pub omitted: OmittedSections,
-    /// Sorted by key. The store adds those of Traefik's labels.
+    /// Sorted by key. The store adds the routes defined by Traefik labels.
     pub routes: Vec<crate::route::RouteSpec>,
     /// Settings for the volumes that its tasks mount, by the name in the mount. A change of them
     /// replaces no task.
     pub volumes: std::collections::BTreeMap<String, crate::storage::policy::VolumePolicy>,
-    /// How long a task that is to stop may finish the requests of its routes. See
-    /// [`crate::Service::drain_timeout`].
+    /// The connection draining timeout: how long a stopping task may take to finish its routes'
+    /// requests. See [`crate::Service::drain_timeout`].
     #[serde(default, with = "crate::codec::Setting::<9, 222>")]
     pub drain_timeout_ms: Option<u64>,
     #[serde(default, with = "crate::codec::Setting::<11, 150>")]
     pub replica_group: crate::spec::replica_group::Membership,
 }
 
-/// The optional sections of Docker's spec that the user did not send. This changes nothing about
-/// the tasks. Docker answers with a spec as it was sent, and tools rely on that both for an absent
-/// section and for an empty one.
+/// The optional sections of Docker's spec that the user did not send. This has no effect on the
+/// tasks. Docker returns a spec exactly as it was sent, and tools rely on absent sections staying
+/// absent and empty ones staying empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OmittedSections {
     pub endpoint: bool,
@@ -119,7 +120,7 @@ pub struct OmittedSections {
 /// The settings of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
-    /// Tasks at a time. A global job has no limit.
+    /// The maximum number of tasks that run at once. A global job has no limit.
     pub max_concurrent: u64,
 }
 
@@ -146,7 +147,7 @@ impl Default for ServiceMode {
 pub enum OnPartition {
     /// The task is [fenced](crate::primitives::fencing), so that a slot never runs twice.
     Stop,
-    /// Run on; a replacement may run beside it until the partition heals.
+    /// The task keeps running. A replacement may run at the same time until the partition heals.
     Keep,
 }
 
@@ -165,7 +166,8 @@ pub struct TaskSpec {
     pub force_update: u64,
     #[serde(default, with = "crate::codec::Setting::<10, 101>")]
     pub lifecycle: crate::spec::lifecycle::Lifecycle,
-    /// Networks across hosts that its container is in; empty: the node's default bridge.
+    /// The multi-host networks that the task's container joins. Empty means the node's default
+    /// bridge.
     pub networks: Vec<NetworkAttachment>,
     /// A network of its node, in place of [`Self::networks`].
     pub node_network: Option<NodeNetwork>,
@@ -173,8 +175,8 @@ pub struct TaskSpec {
     pub network_options: BTreeMap<NetworkId, Labels>,
     /// Networks of the cluster that each node has its own instance of.
     pub local_networks: Vec<crate::network::LocalAttachment>,
-    /// Units that it reserves of its node's generic resources, by kind. `KIND=NAME` is that very
-    /// unit.
+    /// The units of its node's generic resources that the task reserves, by kind. `KIND=NAME`
+    /// reserves that specific unit.
     pub generic_resources: BTreeMap<String, u64>,
     /// Decides whether the task is in rotation, in place of the health check.
     pub readiness: Option<Probe>,
@@ -365,8 +367,8 @@ pub enum RestartCondition {
     Any,
 }
 
-/// Restart settings of a task. An absent field is not "zero": it leaves the choice to local repair
-/// (at once, with back-off, without limit).
+/// A task's restart settings. An absent field does not mean zero: the node's default applies, which
+/// is to restart immediately, with back-off and without limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct RestartPolicy {
     pub condition: RestartCondition,
@@ -449,11 +451,12 @@ pub struct UpdateConfig {
     pub max_failure_permille: u32,
     /// Whether the old task stops or the new one starts first.
     pub order: UpdateOrder,
-    /// The user has written `stop-first`. Otherwise that order only stands for the
-    /// [default](crate::spec::route_defaults).
+    /// Whether the user has explicitly set `stop-first`. If not, that order means that the
+    /// [default](crate::spec::route_defaults) applies.
     #[serde(default, with = "crate::codec::Added::<9, 220>")]
     pub states_stop_first: bool,
-    /// The user has written `pause`. Otherwise that action only stands for the default.
+    /// Whether the user has explicitly set `pause`. If not, that action means that the default
+    /// applies.
     #[serde(default, with = "crate::codec::Added::<9, 221>")]
     pub states_pause: bool,
 }
@@ -466,12 +469,12 @@ const MONITOR_DEFAULT_NS: u64 = 5_000_000_000;
 const MIN_HEALTHY_DEFAULT_NS: u64 = 2_000_000_000;
 
 impl UpdateConfig {
-    /// The order, unless the user has left it open.
+    /// The update order, unless the user has left it unset.
     pub fn stated_order(&self) -> Option<UpdateOrder> {
         (self.states_stop_first || self.order != UpdateOrder::StopFirst).then_some(self.order)
     }
 
-    /// The failure action, unless the user has left it open.
+    /// The failure action, unless the user has left it unset.
     pub fn stated_failure_action(&self) -> Option<FailureAction> {
         let is_stated = self.states_pause || self.failure_action != FailureAction::Pause;
         is_stated.then_some(self.failure_action)
@@ -568,7 +571,7 @@ pub enum EndpointMode {
 }
 
 impl RestartPolicy {
-    /// Most restarts of one task that a node counts.
+    /// The maximum number of restarts of one task that a node counts.
     pub const ATTEMPTS_COUNTED_MAX: usize = 1_000;
 
     /// The limit on restarts. As in Docker, zero means no limit.
@@ -617,13 +620,13 @@ impl TaskSpec {
         self.container.secrets.iter().find(|used| used.id == id).map(|used| used.revision)
     }
 
-    /// Whether the spec gives this secret as a variable.
+    /// Whether the spec exposes this secret as an environment variable.
     pub fn has_variable_of(&self, id: SecretId) -> bool {
         self.container.secrets.iter().any(|used| used.is_variable && used.id == id)
     }
 
-    /// The spec itself names a health check or a readiness probe. Only the nodes know whether the
-    /// image has a check.
+    /// Whether the spec itself defines a health check or a readiness probe. Only the nodes know
+    /// whether the image has a health check.
     pub fn has_health_check(&self) -> bool {
         let kind = self.container.healthcheck.as_ref().and_then(|check| check.test.first());
         self.readiness.is_some() || kind.is_some_and(|kind| kind != "NONE")
@@ -650,7 +653,7 @@ impl TaskSpec {
         })
     }
 
-    /// The paths whose data is on one node for all tasks that bind them.
+    /// The bind-mounted paths whose data is on a single node, shared by all tasks that mount them.
     pub fn linking_paths(&self) -> impl Iterator<Item = &str> {
         self.host_binds().filter(|bind| bind.data() == Some(BindData::One)).map(|bind| bind.source)
     }
@@ -694,10 +697,10 @@ impl ServiceSpec {
         }
     }
 
-    /// The partition policy in force. The default is `keep`, also with a named volume: the volume
+    /// The effective partition policy. The default is `keep`, even with a named volume: the volume
     /// binds its slot to one node, so no second copy can start elsewhere, and stopping the task
-    /// would protect nothing. Only the one writer of a shared volume is fenced by default, because
-    /// it could not move otherwise.
+    /// would protect nothing. Only the single writer of a shared volume is fenced by default,
+    /// because it could not move to another node otherwise.
     pub fn effective_on_partition(&self) -> OnPartition {
         self.on_partition_with(&[])
     }
@@ -715,7 +718,8 @@ impl ServiceSpec {
         names.any(|name| crate::route::traefik::label_key(name).is_some())
     }
 
-    /// Why its tasks are never moved while they run, as the end of a sentence. `None`: they may be.
+    /// Why the service's running tasks are never moved, phrased as the end of a sentence. `None` if
+    /// they may be moved.
     pub fn why_immovable(&self) -> Option<&'static str> {
         let task = &self.task;
         let is_local = task.node_network == Some(NodeNetwork::Host)

@@ -1,4 +1,5 @@
-//! What is behind a mount. Every rule that asks whether a mount holds data matches on this.
+//! Classifies the storage behind a mount. Every rule that depends on whether a mount contains data
+//! matches on this type.
 
 use crate::TaskSpec;
 use crate::spec::{Mount, MountKind};
@@ -7,7 +8,8 @@ use crate::spec::{Mount, MountKind};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MountContent {
     NamedVolume,
-    /// A volume that belongs to one task. With `has_options`, it may lead to storage that lasts.
+    /// A volume that belongs to one task. With `has_options`, it may be backed by persistent
+    /// storage.
     AnonymousVolume {
         has_options: bool,
     },
@@ -65,8 +67,8 @@ impl TaskSpec {
         })
     }
 
-    /// Whether an earlier version would meet what this one has written. Unlike with
-    /// [`Self::writes_data`], an anonymous volume with options counts.
+    /// Whether an earlier version, after a rollback, would see data that this version has written.
+    /// Unlike with [`Self::writes_data`], an anonymous volume with options counts.
     pub fn leaves_data_to_next_version(&self) -> bool {
         self.writable_contents().any(|content| match content {
             MountContent::NamedVolume => true,

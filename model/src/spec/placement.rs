@@ -9,26 +9,27 @@ use serde::{Deserialize, Serialize};
 /// Maximum length of [`crate::ServiceSpec::affinities`].
 pub const AFFINITIES_MAX: usize = 16;
 
-/// A demand on where a service's tasks run, given where those of another service do.
+/// A constraint on where a service's tasks run, relative to another service's tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Affinity {
     pub kind: AffinityKind,
     /// The other service's name. It need not exist. With [`AffinityKind::Apart`] it may be the
     /// service itself.
     pub service: String,
-    /// The node label whose values are the places. `None`: each node is a place.
+    /// The node label whose values define the affinity domains, like a topology key in Kubernetes.
+    /// With `None`, each node is its own domain.
     pub label: Option<String>,
-    /// Whether the affinity only ranks the nodes. Otherwise it is a rule, and a task waits rather
-    /// than break it.
+    /// Whether the affinity only ranks the nodes. Otherwise it is required, and a task stays
+    /// pending rather than violate it.
     pub is_preference: bool,
 }
 
 /// The direction of an [`Affinity`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AffinityKind {
-    /// Each task is in a place that has a task of the other service.
+    /// Affinity: each task runs in a domain that has a task of the other service.
     Near,
-    /// No place has tasks of both. This binds the other service too.
+    /// Anti-affinity: no domain has tasks of both services. This constrains the other service too.
     Apart,
 }
 
@@ -42,20 +43,20 @@ impl std::fmt::Display for Affinity {
     }
 }
 
-/// With which other tasks of its stack a service's tasks share a node.
+/// Co-location: which other tasks of the same stack a service's tasks share a node with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Together {
     /// Each slot is placed independently, and may get a volume of its own.
     #[default]
     Off,
-    /// The tasks share a node with all tasks that mount the same data, so that one name is one
-    /// volume.
+    /// The tasks share a node with all tasks that mount the same data, so that a volume name refers
+    /// to a single volume.
     Data,
     /// As [`Self::Data`], and with all services that have this value too.
     Stack,
 }
 
-/// How far the leader is in moving a service's tasks.
+/// The progress of rebalancing a service's tasks.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Rebalance {
     /// When the user asked to rebalance the service. `None` once the rebalance has ended.
@@ -68,8 +69,8 @@ pub struct Rebalance {
     pub failure: Option<FailedMove>,
 }
 
-/// The replacement of a task by one on another node. The old one serves until the new one has
-/// proved itself.
+/// The replacement of a task by one on another node. The old task keeps serving until the new one
+/// has proved healthy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     pub old: TaskId,
@@ -78,7 +79,7 @@ pub struct Move {
     pub to: NodeId,
 }
 
-/// A move whose new task did not come to serve. The old task was not touched.
+/// A move whose new task never started serving. The old task was left running.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedMove {
     pub at: Timestamp,

@@ -9,12 +9,12 @@ const CHECK_BYTES_MAX: usize = 4096;
 /// Longest name of a gRPC service: its length takes one byte on the wire.
 const GRPC_SERVICE_BYTES_MAX: usize = 127;
 
-/// The question that a probe answers.
+/// What a probe determines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProbeKind {
-    /// May the task get connections?
+    /// Whether the task may receive connections.
     Readiness,
-    /// Is its container worth keeping?
+    /// Whether the task's container should keep running or be restarted.
     Liveness,
 }
 
@@ -71,7 +71,8 @@ impl ProbeKind {
         }
     }
 
-    /// The label of a service that holds the check. Those of the other settings begin with it.
+    /// The service label that contains the check. The labels of the other probe settings have this
+    /// prefix.
     pub const fn label(self) -> &'static str {
         match self {
             Self::Readiness => "shoal.readiness",
@@ -101,7 +102,7 @@ impl Check {
     /// The forms that [`Self::parse`] reads, for messages.
     pub const FORMS: &str = "http:PORT[/PATH], tcp:PORT, grpc:PORT[/SERVICE] or cmd:COMMAND";
 
-    /// Reads one of [`Self::FORMS`]. No form names a host, and none lets a line break into a
+    /// Parses one of [`Self::FORMS`]. No form can specify a host, or inject a line break into a
     /// request.
     pub fn parse(text: &str) -> Option<Self> {
         let is_sound = text.len() <= CHECK_BYTES_MAX && !text.contains('\0');

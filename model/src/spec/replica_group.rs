@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The fewest members of a group that is detected automatically. Fewer have no majority to keep.
+/// The minimum size of an automatically detected group. A smaller group can't lose a member and
+/// keep a majority.
 pub const DETECTED_MEMBERS_MIN: usize = 3;
 
 /// Which replica group the replicas of a service belong to.

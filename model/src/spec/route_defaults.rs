@@ -1,10 +1,10 @@
 //! The update defaults for settings that a service's spec leaves out. See
 //! docs/reference/updates.md.
 //!
-//! A service with a route and no data of its own starts first, waits for the ports of its routes,
-//! and rolls back. In a stack, any other service without data rolls back too. All else is as in
-//! Swarm. These defaults are never written into a spec, so they come and go with the route and the
-//! data.
+//! A service with a route and no data of its own updates start-first, waits for its routes' ports
+//! to accept connections, and rolls back on failure. In a stack, any other service without data
+//! rolls back too. Everything else is as in Swarm. These defaults are never written into a spec, so
+//! they change when a route or data is added or removed.
 
 use crate::spec::{FailureAction, PublishMode, ServiceSpec, UpdateConfig, UpdateOrder};
 use serde::{Deserialize, Serialize};
@@ -20,13 +20,14 @@ pub const DRAIN_ALONE: Duration = Duration::from_secs(4);
 /// Which defaults a service has. The leader sets this with each deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Defaults {
-    /// Swarm's, whatever the spec has: the service was last deployed below feature level 9.
+    /// Swarm's defaults, regardless of the spec, because the service was last deployed below
+    /// feature level 9.
     #[default]
     Swarm,
     /// The defaults depend on the routes and the data of the spec.
     BySpec {
-        /// Traefik's labels gave the service a route to its tasks when it was last changed. A spec
-        /// alone does not tell that.
+        /// Traefik labels gave the service a route to its tasks when it was last changed. This
+        /// can't be determined from the spec alone.
         has_label_routes: bool,
     },
 }
@@ -57,7 +58,7 @@ pub(crate) fn update(spec: &ServiceSpec) -> UpdateConfig {
     rolling_back(ordered(spec.update, UpdateOrder::StartFirst))
 }
 
-/// The same settings with a rollback, unless they state another failure action.
+/// The same settings with rollback as the failure action, unless they explicitly set another one.
 pub(crate) fn rolling_back(config: UpdateConfig) -> UpdateConfig {
     let failure_action = config.stated_failure_action().unwrap_or(FailureAction::Rollback);
     UpdateConfig { failure_action, ..config }

@@ -1,9 +1,10 @@
-//! Splits a `command` or an `entrypoint` that is written as one line. No shell runs it, and Compose
-//! and Swarm imitate one in different ways.
+//! Splits a `command` or an `entrypoint` that is written as a single string. No shell runs it, and
+//! Compose and Swarm imitate shell word splitting in different ways.
 
 use crate::stack::Dialect;
 
-/// The words, and the operator of a shell at which they end, if any. `None` if a quote stays open.
+/// Returns the words, and the shell operator at which splitting stopped, if any. `None` if a quote
+/// is not closed.
 pub fn split(line: &str, dialect: Dialect) -> Option<(Vec<String>, Option<char>)> {
     match dialect {
         Dialect::Swarm => shlex::split(line).map(|words| (words, None)),
@@ -11,7 +12,8 @@ pub fn split(line: &str, dialect: Dialect) -> Option<(Vec<String>, Option<char>)
     }
 }
 
-/// The words before the first operator of a shell, and that operator. `None` if a quote stays open.
+/// Returns the words before the first shell operator, and that operator. `None` if a quote is not
+/// closed.
 fn split_as_compose(line: &str) -> Option<(Vec<String>, Option<char>)> {
     let mut words = Vec::new();
     let mut word = None::<String>;
@@ -37,7 +39,7 @@ fn split_as_compose(line: &str) -> Option<(Vec<String>, Option<char>)> {
                 word.get_or_insert_default();
             }
             ('\'' | '"', _) if closer == Some(letter) => closer = None,
-            // A substitution is not run. It stays in one word, with its marks.
+            // A substitution is not executed. It is kept as one word, including its delimiters.
             _ => {
                 let word = word.get_or_insert_default();
                 closer = match (letter, closer) {

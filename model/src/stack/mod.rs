@@ -1,9 +1,9 @@
-//! Stacks: the versions that users have deployed, and how far the newest has come.
+//! Stacks: the versions that users have deployed, and the progress of the newest deployment.
 //!
-//! A version is a row of [`StackPart`]s, because it may not fit into one Raft entry. Parts have no
-//! effect until the [`Stack`] names their deployment, and that one write makes the whole version
-//! count. An object belongs to the stack that the store has [recorded](crate::RecordedStack) for
-//! it.
+//! A version is stored as a sequence of [`StackPart`]s, because it may not fit into one Raft entry.
+//! Parts have no effect until the [`Stack`] refers to their deployment, so that single write
+//! commits the whole version. An object belongs to the stack that the store has
+//! [recorded](crate::RecordedStack) for it.
 
 pub mod command_line;
 pub mod release;
@@ -25,17 +25,17 @@ use std::sync::Arc;
 /// Maximum encoded bytes of the items of one version.
 pub const STACK_BYTES_MAX: u64 = 64 << 20;
 
-/// The label by which a preview knows the volumes that it has made itself. Its value is the id of
-/// the [`Stack`]. A volume gets labels only when it is created, so one that was there before never
-/// has it.
+/// The label that marks the volumes created by a preview. Its value is the id of the [`Stack`].
+/// Labels are set only when a volume is created, so a volume that existed before the preview never
+/// has this label.
 pub const PREVIEW_LABEL: &str = "shoal.preview";
 
-/// The label of a task's container that has its [`crate::spec::lifecycle::TaskTerms::depends_on`],
-/// separated by commas.
+/// The label on a task's container that lists the task's
+/// [`crate::spec::lifecycle::TaskTerms::depends_on`], separated by commas.
 pub const DEPENDS_ON_LABEL: &str = "shoal.task.depends-on";
 
-/// The maximum number of bytes of the items in one request, and so in one Raft entry. A larger item
-/// travels alone.
+/// The maximum total size in bytes of the items in one request, and so in one Raft entry. An item
+/// that exceeds this size is sent in a request of its own.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 const PIECE_ITEMS_MAX: usize = 1_000;
 
@@ -53,9 +53,9 @@ pub struct Stack {
     pub earlier: Vec<StackVersion>,
     /// The state of the deployment of [`Self::current`].
     pub deployment: Deployment,
-    /// Services whose dependency with `restart: true` got new tasks, each with its `force_update`
-    /// at that time. The restart is due until that number has grown, also if it takes another
-    /// deployment.
+    /// The services that must restart because a dependency with `restart: true` got new tasks. Each
+    /// maps to its `force_update` counter at that time. The restart stays pending until the counter
+    /// has increased, even across deployments.
     pub due_restarts: BTreeMap<ServiceId, u64>,
     /// Set if the stack is a preview. That is decided when the stack is created, and never changes.
     #[serde(default, with = "Setting::<9, 760>")]
@@ -63,8 +63,8 @@ pub struct Stack {
     /// The stack's compatibility mode can change from Swarm's to Compose's, and never back.
     #[serde(default, with = "Setting::<10, 10>")]
     pub dialect: Dialect,
-    /// The leader is removing the stack's services, in the reverse order of their dependencies. A
-    /// preview has [`Expiry::is_removing`] instead.
+    /// Whether the leader is removing the stack's services, in reverse dependency order. A preview
+    /// uses [`Expiry::is_removing`] instead.
     #[serde(default, with = "Setting::<11, 52>")]
     pub is_removing: bool,
 }
@@ -80,29 +80,31 @@ pub enum Dialect {
     Compose,
 }
 
-/// What a client has to know of a stack before it converts the files. The stack need not exist.
+/// What a client needs to know about a stack before it converts the stack's files. It is also
+/// available for a stack that does not exist yet.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct StackBasis {
     /// The compatibility mode (`dialect`) of a file that specifies none.
     pub dialect: Dialect,
     /// The stack has services, and none of them asks for the whole stack to run on one node.
     pub is_spread: bool,
-    /// The volumes of which the user has said that several tasks may write them.
+    /// The volumes that the user has declared writable by several tasks at once.
     pub many_writers: Vec<String>,
-    /// The volumes and images that [paths of the project](crate::storage::uploaded_mount) have
-    /// become, the most recently used first. Each repository is there once.
+    /// The volumes and images that were created from
+    /// [paths of the project](crate::storage::uploaded_mount), most recently used first. Each image
+    /// repository is listed once.
     pub path_sources: Vec<String>,
 }
 
-/// When the leader removes a preview, together with the volumes that it has made.
+/// The expiry of a preview: when the leader removes it, together with the volumes that it created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expiry {
     /// How long the preview lasts after each of its deployments.
     pub lifetime_ms: u64,
     pub at: Timestamp,
-    /// The removal has begun, and only a recovery of the cluster stops it.
+    /// Whether the removal has begun. Only a cluster recovery can stop a removal.
     pub is_removing: bool,
-    /// The removal has begun because the time was up, and not by a user's wish.
+    /// Whether the removal was triggered by the expiry time rather than by a user.
     pub has_expired: bool,
 }
 
@@ -116,7 +118,7 @@ impl Expiry {
 /// One version of a stack. Its content is the parts with its `deployment_id`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackVersion {
-    /// Counts from 1. Deploying the same content again keeps the number.
+    /// The version number, starting at 1. Redeploying the same content does not change it.
     pub number: u64,
     pub deployment_id: DeploymentId,
     pub created_at: Timestamp,
@@ -126,20 +128,22 @@ pub struct StackVersion {
     pub bytes: u64,
     /// The version that this one restores, if it is a rollback.
     pub restores: Option<u64>,
-    /// Its deployment has had a [`Reversal`].
+    /// Whether the deployment of this version was rolled back (see [`Reversal`]).
     #[serde(default, with = "Added::<9, 240>")]
     pub is_rolled_back: bool,
     pub state: DeploymentState,
-    /// Where it came from. A rollback has the release of the version that it restores.
+    /// The origin of this version's code. A rollback inherits the release of the version that it
+    /// restores.
     #[serde(default, with = "Added::<9, 300>")]
     pub release: Release,
-    /// What [`Stack::failure`] was when the next version came. The current version has it only in
-    /// a view of its stack. It may quote a task, and so hold a password.
+    /// The value of [`Stack::failure`] when the next version replaced this one. For the current
+    /// version, it is filled in only in a view of the stack. It may include a task's output, and so
+    /// may contain a password.
     #[serde(default, with = "Added::<10, 880>")]
     pub failure: Option<String>,
 }
 
-/// How a deployment stands or has ended.
+/// The current state or the final result of a deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeploymentState {
     /// Networks, secrets and configs are being written.
@@ -157,47 +161,48 @@ pub enum DeploymentState {
 pub struct Deployment {
     pub options: DeployOptions,
     pub started_at: Timestamp,
-    /// The leader writes in this user's name.
+    /// The user on whose behalf the leader performs the deployment's writes.
     pub author: Option<Arc<Author>>,
-    /// The services, each after those that it depends on.
+    /// The deployment's services, ordered so that each comes after its dependencies.
     pub members: Vec<Member>,
     /// Services that are still to be pruned.
     pub obsolete: Vec<ServiceId>,
     /// What was pruned so far, such as `service shop_old`.
     pub pruned: Vec<String>,
-    /// Why a network, secret or config could not be written, so that no service is released. Or
-    /// which route the deployment has broken.
+    /// A deployment-wide error. It says either why a network, secret or config could not be written
+    /// (no service is then released), or which route the deployment has broken.
     pub error: Option<String>,
-    /// Set once the deployment goes back. It then releases and prunes nothing more, and ends as
-    /// failed.
+    /// Set once the deployment starts to roll back. It then releases and prunes nothing more, and
+    /// ends as failed.
     #[serde(default, with = "Added::<9, 241>")]
     pub reversal: Option<Reversal>,
     /// The name of the first one-off job that this deployment has run to completion, such as a
     /// migration.
     #[serde(default, with = "Added::<9, 242>")]
     pub completed_job: Option<String>,
-    /// How far the canary has come. This has a meaning only with [`DeployOptions::canary`].
+    /// The progress of the canary. Only meaningful if [`DeployOptions::canary`] is set.
     #[serde(default, with = "Added::<9, 243>")]
     pub canary_stage: CanaryStage,
-    /// Somebody who is no admin has made the deployment. Each of its steps is then limited to what
-    /// a deployer of the stack may do.
+    /// Whether a non-admin started the deployment. If so, each step is limited to the permissions
+    /// of a deployer of the stack.
     #[serde(default, with = "Setting::<9, 635>")]
     pub is_confined: bool,
     /// If the deployment is confined, the allowed patterns that its images matched. No registry has
     /// confirmed that those images are public.
     #[serde(default, with = "Added::<9, 802>")]
     pub image_allowances: Vec<String>,
-    /// When the last deployment with [`DeployOptions::ignore_existing_data`] was followed by
-    /// another. The stack's volumes from before have begun empty by the user's choice.
+    /// When the last deployment with [`DeployOptions::ignore_existing_data`] was replaced by a
+    /// later deployment. If one of the stack's volumes was created by that time, the user chose to
+    /// start it empty.
     #[serde(default, with = "Added::<10, 743>")]
     pub ignored_data_until: Option<Timestamp>,
-    /// The services whose updates may run two tasks on one volume. Their nodes had found no SQLite
-    /// file when the version was committed.
+    /// The services whose updates may run two tasks on one volume at once. They qualify because
+    /// their nodes found no SQLite file when the version was committed.
     #[serde(default, with = "Added::<11, 160>")]
     pub volume_sharers: Vec<String>,
 }
 
-/// The return of a deployment's services to the versions that they had before it.
+/// A rollback of a deployment's services to the versions that they had before the deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reversal {
     /// The name of the service that has failed. `None`: a user has aborted the deployment.
@@ -205,7 +210,7 @@ pub struct Reversal {
     pub started_at: Timestamp,
 }
 
-/// How far the canary of a deployment has come. An abort is a [`Reversal`].
+/// The progress of a deployment's canary. An abort is recorded as a [`Reversal`] instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum CanaryStage {
     #[default]
@@ -213,9 +218,9 @@ pub enum CanaryStage {
     /// The canaries of all services have become ready. The deployment waits for a decision, without
     /// a timeout.
     Ready,
-    /// The decision is made, and the canaries of the services are still to be promoted.
+    /// Promotion has been decided, but the services' canaries have yet to be promoted.
     Promoting,
-    /// The deployment has gone on as an ordinary one since this time.
+    /// The canary was promoted at this time, and the deployment continued as an ordinary one.
     Promoted(Timestamp),
 }
 
@@ -232,7 +237,7 @@ pub struct Loss {
 /// What a service loses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LossKind {
-    /// The service runs, and would have no route left.
+    /// A running service would lose its last route.
     LastRoute,
     /// The service would start without data that it has written.
     Data,
@@ -241,9 +246,9 @@ pub enum LossKind {
 /// How a version is deployed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DeployOptions {
-    /// Remove what the version no longer has.
+    /// Whether to remove the stack's objects that this version no longer declares.
     pub prune: bool,
-    /// [`Condition::Started`] holds as soon as the other service has its new spec.
+    /// Whether [`Condition::Started`] is satisfied as soon as the dependency has its new spec.
     pub eager: bool,
     /// The deployment fails if it has not ended after this long.
     pub timeout_ms: Option<u64>,
@@ -251,11 +256,12 @@ pub struct DeployOptions {
     /// aborted.
     #[serde(default, with = "Setting::<9, 244>")]
     pub canary: Option<u8>,
-    /// Makes a new stack a preview with this lifetime. `None` leaves a preview the lifetime that it
-    /// has.
+    /// Makes a new stack a preview with this lifetime. With `None`, an existing preview keeps its
+    /// lifetime.
     #[serde(default, with = "Setting::<9, 761>")]
     pub expires_after_ms: Option<u64>,
-    /// The user accepts that services start without data that they have now, or that backups have.
+    /// The user accepts that services start without their existing data, whether that data is in
+    /// use now or in a backup.
     #[serde(default, with = "Added::<10, 220>")]
     pub ignore_existing_data: bool,
 }
@@ -266,43 +272,45 @@ pub struct Member {
     pub name: String,
     /// `None` until the service exists.
     pub id: Option<ServiceId>,
-    /// How many earlier specs the service had at the commit, which shows a change by somebody else.
-    /// `None`: the service did not exist.
+    /// How many earlier specs the service had when the version was committed. Used to detect a
+    /// change by somebody else. `None` if the service did not exist.
     pub earlier_specs: Option<u64>,
     pub stage: Stage,
     /// `None` while the deployment has not changed the service.
     #[serde(default, with = "Added::<9, 245>")]
     pub change: Option<MemberChange>,
-    /// What a [`Reversal`] does to a service with a change. `None` until that is decided.
+    /// Whether a [`Reversal`] rolls this service back, if the deployment has changed it. `None`
+    /// until that is decided.
     #[serde(default, with = "Added::<9, 246>")]
     pub fate: Option<Fate>,
     #[serde(default, with = "Added::<9, 247>")]
     pub role: Role,
 }
 
-/// What a deployment has done to a service. The numbers are those of the service's own history.
+/// The change that a deployment has made to a service. The version numbers refer to the service's
+/// own history, not the stack's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberChange {
-    /// The version that the service has got.
+    /// The service version that the deployment created.
     pub version: u64,
-    /// The version that it goes back to. `None`: the deployment has created the service.
+    /// The service version to roll back to. `None` if the deployment created the service.
     pub returns_to: Option<u64>,
 }
 
-/// Whether a service goes back with its deployment.
+/// Whether a service is rolled back when its deployment is.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fate {
     Returns,
     Stays(StayReason),
 }
 
-/// Why a service does not go back with its deployment.
+/// Why a service is not rolled back with its deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StayReason {
     /// The new version may have changed the service's files in a way that the old version can't
     /// read.
     HasData,
-    /// The service serves well, and the job of this name may have changed a database for it.
+    /// The service is healthy, and the named job may have migrated a database for its new version.
     AfterJob(String),
     /// The service has no earlier version.
     IsNew,
@@ -310,14 +318,14 @@ pub enum StayReason {
     IsJob,
     /// Somebody has changed the service since the deployment released it.
     WasChanged,
-    /// Its earlier spec is refused, for the given reason.
+    /// The service's earlier spec was rejected, for the given reason.
     Refused(String),
 }
 
 /// What a service does while its deployment has a canary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Role {
-    /// The service is released in its turn.
+    /// The service is released normally, in dependency order.
     #[default]
     Ordinary,
     /// Its new spec is tried on a share of the requests.
@@ -326,7 +334,7 @@ pub enum Role {
     Deferred,
 }
 
-/// How far a service has come in a deployment.
+/// The progress of one service in a deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {
     /// The service keeps its old spec until its dependencies are ready.
@@ -357,7 +365,8 @@ pub struct StackPart {
 /// One declaration of a stack's files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
-    /// `FILE:LINE`, which begins the errors about it; may be empty.
+    /// The item's source location as `FILE:LINE`, used as the prefix of errors about the item. May
+    /// be empty.
     pub place: String,
     pub content: Content,
 }
@@ -370,26 +379,28 @@ pub enum Content {
     Network(Box<StackNetwork>),
     Secret(Box<StackSecret>),
     Service(Box<StackService>),
-    /// The name of a service of another profile, which pruning leaves alone.
+    /// The name of a service that belongs to an inactive Compose profile. Pruning does not remove
+    /// it.
     Disabled(String),
-    /// The end of the logs of the version's builds, for those who may deploy. The leader adds it,
-    /// from feature level 9 on.
+    /// The tail of the version's build logs, visible to users who may deploy. The leader adds this
+    /// item, from feature level 9 on.
     BuildLog(Redacted<String>),
     /// The next chunk of the resolved file with placeholders in place of the values of variables,
     /// from feature level 10 on.
     Template(Redacted<String>),
-    /// Some of the texts into which variables were filled, from feature level 10 on.
+    /// A batch of the version's interpolations (texts into which variables were substituted).
+    /// Requires feature level 10.
     Fillings(Vec<Filling>),
 }
 
 /// A network that services of the stack use.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackNetwork {
-    /// The id in the specs of this version. If the network has another one by then, it is found by
-    /// its name.
+    /// The network id that this version's specs use. If the network's id has since changed, the
+    /// network is looked up by name.
     pub id: NetworkId,
     pub spec: NetworkSpec,
-    /// Whether the network must exist already. If so, only its name counts.
+    /// Whether the network must exist already. If so, only its name is used.
     pub is_external: bool,
 }
 
@@ -411,15 +422,15 @@ pub enum SecretData {
     },
     /// The data is no longer known. The secret must exist, and keeps the data that it has.
     Unknown,
-    /// The secret is not the stack's. It must exist, and only its kind and name count.
+    /// The secret is managed outside the stack. It must exist, and only its kind and name are used.
     External,
 }
 
 /// A service of the stack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackService {
-    /// Refers to secrets and configs by name. Without registry credentials, the service keeps those
-    /// that it has.
+    /// The service's spec, which refers to secrets and configs by name. If it has no registry
+    /// credentials, the service keeps its current credentials.
     pub spec: ServiceSpec,
     /// The file gives no number of replicas, so a service that exists keeps its current number.
     pub keeps_replicas: bool,
@@ -437,7 +448,7 @@ pub struct Dependency {
     pub condition: Condition,
     /// Whether a failure of this dependency keeps the dependent service from being released.
     pub required: bool,
-    /// Whether new tasks of the dependency give the dependent service new tasks too.
+    /// Whether the dependent service's tasks are replaced whenever the dependency gets new tasks.
     pub restart: bool,
 }
 
@@ -456,7 +467,7 @@ impl Stack {
         self.earlier.iter().chain([&self.current])
     }
 
-    /// Why the deployment of the current version has failed, or goes back.
+    /// Returns why the deployment of the current version has failed or is rolling back.
     pub fn failure(&self) -> Option<String> {
         let Deployment { members, reversal, error, .. } = &self.deployment;
         let culprit = match reversal {
@@ -512,12 +523,12 @@ impl DeploymentState {
 }
 
 impl Item {
-    /// The items that hold a resolved file.
+    /// Splits a resolved file into items.
     pub fn of_file(text: &str) -> Vec<Self> {
         Self::of_text(text, Content::File)
     }
 
-    /// The items that hold the chunks of a text.
+    /// Splits a text into chunks, and returns one item per chunk.
     pub fn of_text(mut text: &str, content: fn(Redacted<String>) -> Content) -> Vec<Self> {
         let mut items = Vec::new();
         while !text.is_empty() {
@@ -529,8 +540,8 @@ impl Item {
         items
     }
 
-    /// The items that hold a version's interpolations. There is always one, which shows that they
-    /// were recorded.
+    /// Packs a version's interpolations into items. Returns at least one item even if there are no
+    /// interpolations, to show that they were recorded.
     pub fn of_fillings(fillings: impl Iterator<Item = Filling>) -> Vec<Self> {
         let item = |all| Self { place: String::new(), content: Content::Fillings(all) };
         let mut items = Vec::new();
@@ -553,7 +564,7 @@ impl Item {
         if let Content::Fillings(all) = &self.content { Some(all) } else { None }
     }
 
-    /// Whether it only says where the values in the other items came from.
+    /// Whether this item only records where the values in the other items came from.
     pub const fn is_about_variables(&self) -> bool {
         matches!(self.content, Content::Template(_) | Content::Fillings(_))
     }
@@ -563,12 +574,12 @@ impl Item {
         codec::encode(self).map_or(STACK_BYTES_MAX + 1, |bytes| bytes.len() as u64)
     }
 
-    /// The service that it declares, if it declares one.
+    /// Returns the service that this item declares, if any.
     pub fn service(&self) -> Option<&StackService> {
         if let Content::Service(service) = &self.content { Some(service) } else { None }
     }
 
-    /// The log that it holds, if it holds one.
+    /// Returns the build log that this item contains, if any.
     pub fn build_log(&self) -> Option<&str> {
         if let Content::BuildLog(log) = &self.content { Some(&log.0) } else { None }
     }
@@ -605,8 +616,8 @@ impl Item {
     }
 }
 
-/// Splits items into pieces that each fit into a request. Returns those that are staged first, and
-/// the last one, which travels with the commit.
+/// Splits items into batches that each fit into a request. Returns the batches to stage before the
+/// commit, and the last batch, which is sent with the commit.
 pub fn pieces(items: Vec<Item>) -> (Vec<Vec<Item>>, Vec<Item>) {
     let mut staged = Vec::new();
     let mut open = Vec::new();

@@ -1,14 +1,14 @@
-//! The name of a stack's version: where its code came from, and what its author has said about it.
+//! Release metadata of a stack version: where its code came from, and its author's description.
 //!
-//! The client finds these out, so they are its claims. The leader bounds them, and decides nothing
-//! by them.
+//! The client supplies these values, so they are unverified. The leader limits their size, and
+//! bases no decision on them.
 
 use crate::codec::Added;
 use crate::primitives::error::printable_bytes;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The maximum number of bytes that a version keeps of the logs of its builds, all together.
+/// The maximum total size in bytes of the build logs that a version keeps.
 pub const BUILD_LOG_BYTES_MAX: usize = 32 << 10;
 
 /// The length of a SHA-256 in hexadecimal digits.
@@ -18,11 +18,11 @@ const MESSAGE_BYTES_MAX: usize = 200;
 const STAMPS_MAX: usize = 64;
 /// The length of each of [`Release::stamps`].
 pub const STAMP_BYTES: usize = 24;
-/// How much of a commit's id people are shown.
+/// How many digits of a commit id are displayed.
 const SHORT_COMMIT_BYTES: usize = 7;
 
-/// Where a version came from. A text that is not known is empty. Nothing in it is hidden from users
-/// who may only view, or from the receivers of alerts.
+/// The origin of a version. Unknown fields are empty. All fields are visible to read-only users and
+/// to alert receivers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Release {
     /// The whole id of the commit.
@@ -31,15 +31,15 @@ pub struct Release {
     /// Whether the working tree differed from the commit.
     pub is_dirty: bool,
     pub message: String,
-    /// Each is a hash of a built image's name and digest together with its sources. By them another
-    /// client recognises that it need not build again.
+    /// One hash per built image, computed from the image's name, digest and sources. Another client
+    /// uses these hashes to detect that it need not rebuild an image.
     #[serde(default, with = "Added::<10, 560>")]
     pub stamps: Vec<String>,
 }
 
 impl Release {
-    /// The same release with each text on one line, within its bound, and free of control
-    /// characters.
+    /// Returns a copy in which each text is a single line, truncated to its size limit, and free of
+    /// control characters.
     #[must_use]
     pub fn bounded(&self) -> Self {
         let first_line = self.message.trim().lines().next().unwrap_or_default();
@@ -66,8 +66,8 @@ impl Release {
         format!("{start}{mark}")
     }
 
-    /// The release of a version that `new` deploys once more. Other sources may have given the same
-    /// images, so it has the source hashes of both.
+    /// Returns the release to record when `new` redeploys this same version. Different sources may
+    /// have produced the same images, so the result has the source hashes of both releases.
     #[must_use]
     pub fn repeated_by(&self, new: &Self) -> Self {
         let earlier = self.stamps.iter().filter(|stamp| !new.stamps.contains(stamp));
@@ -76,8 +76,8 @@ impl Release {
         Self { stamps, ..named.clone() }
     }
 
-    /// Whether this says more about the same content than `other`, as when changes are deployed
-    /// first and committed later.
+    /// Whether this release describes the same content more precisely than `other`, as when changes
+    /// are deployed first and committed later.
     fn is_better_than(&self, other: &Self) -> bool {
         let is_exact = |release: &Self| !release.commit.is_empty() && !release.is_dirty;
         other.is_empty() || (is_exact(self) && !is_exact(other))

@@ -1,5 +1,5 @@
-//! The variables of a stack: what the cluster stores for its next deployments, and where each
-//! version has filled them in. See docs/reference/variables.md.
+//! The variables of a stack: the values that the cluster stores for future deployments, and where
+//! each version interpolated them. See docs/reference/variables.md.
 
 use crate::image::digest::Digest;
 use crate::primitives::redacted::Redacted;
@@ -15,7 +15,8 @@ pub const VARIABLES_BYTES_MAX: usize = 512 << 10;
 /// Names one variable of a stack.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct VariableKey {
-    /// The path of an `env_file` in the project. Empty for the variables that fill in `${NAME}`.
+    /// The path of an `env_file` in the project. Empty for a variable that is used in `${NAME}`
+    /// interpolation.
     pub file: String,
     pub name: String,
 }
@@ -23,8 +24,8 @@ pub struct VariableKey {
 /// The values by their keys. `None` stands for a variable that only secrets use.
 pub type VariableValues = BTreeMap<VariableKey, Option<Redacted<String>>>;
 
-/// What the next deployments of a stack take in place of the files that git does not have. It may
-/// be older than the stack, and is removed with it.
+/// The stored variables that future deployments of a stack use in place of files that are not in
+/// git. The record may be created before the stack, and is removed with the stack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StackVariables {
     pub id: StackId,
@@ -34,46 +35,55 @@ pub struct StackVariables {
     pub values: VariableValues,
     /// The env files that are stored, even those without a variable.
     pub files: BTreeSet<String>,
-    /// How variables make up the data of secrets, by the secrets' names. No answer has these.
+    /// For each secret name, how the secret's data is composed from variables. Never included in a
+    /// response.
     pub secrets: BTreeMap<String, Vec<SecretPiece>>,
-    /// The secrets of which a variable was set since they were last deployed.
+    /// The secrets that use a variable that was set after they were last deployed.
     pub due_secrets: BTreeSet<String>,
-    /// The values that no admin has set, each with its deployer if that is known.
+    /// The variables whose values were not set by an admin. Each maps to the deployer who set it,
+    /// if known.
     pub deployers: BTreeMap<VariableKey, Option<IdentityId>>,
-    /// Whoever has read a lower [`VariablesView::revision`] has missed a change of an admin.
+    /// The revision of the last change by an admin. A client that read a lower
+    /// [`VariablesView::revision`] has missed that change.
     pub admins_revision: u64,
     /// The variables that had an admin's value until a deployer replaced or removed it, each with
     /// that deployer if it is known.
     pub displaced: BTreeMap<VariableKey, Option<IdentityId>>,
 }
 
-/// One text of a version into which variables were filled.
+/// An interpolation: one text in a version into which variables were substituted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filling {
-    /// The name of its service. Empty for a text outside of the services.
+    /// The name of the service that contains the text. Empty for a text outside of the services.
     pub service: String,
-    /// The keys that lead to it from the service, or else from the top of the file.
+    /// The key path of the text, relative to its service, or to the top of the file if it is in no
+    /// service.
     pub path: Vec<String>,
     pub pieces: Vec<TextPiece>,
 }
 
-/// A part of a text: the value of one variable, or what the file has between two of them.
+/// A part of an interpolated text: either one variable's value, or the literal text between two
+/// variables.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TextPiece {
     pub text: Redacted<String>,
     pub variable: Option<VariableKey>,
-    /// The variable's name in the version's template, which tells two of one name apart.
+    /// The variable's name in the version's template. It distinguishes two variables with the same
+    /// name.
     pub placeholder: String,
-    /// The value is the stored one, and neither the environment's nor that of a file in git.
+    /// Whether the value came from the cluster's stored variables, rather than from the environment
+    /// or a file in git.
     pub is_stored: bool,
 }
 
-/// A part of a secret's data: the place of one variable, or the text between two of them.
+/// A part of a secret's data: either a reference to one variable, or the literal text between two
+/// variables.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretPiece {
     pub text: Redacted<String>,
     pub variable: Option<VariableKey>,
-    /// How many of the next pieces are the variable's default, which a value replaces.
+    /// How many of the following pieces form the variable's default. A value for the variable
+    /// replaces those pieces.
     pub default_pieces: u32,
     /// The file uses the variable outside of its secrets too.
     pub is_shared: bool,
@@ -82,7 +92,7 @@ pub struct SecretPiece {
 /// What a deployment changes in the [`StackVariables`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakenVariables {
-    /// The [`VariablesView::revision`] with which the files were read.
+    /// The [`VariablesView::revision`] that the client had when it read the files.
     pub revision: u64,
     pub values: Vec<(VariableKey, Option<Redacted<String>>)>,
     pub removed: Vec<VariableKey>,
@@ -90,22 +100,22 @@ pub struct TakenVariables {
     pub secrets: BTreeMap<String, Vec<SecretPiece>>,
     /// The names of the variables that were left blank.
     pub blank: Vec<String>,
-    /// The values that the version has from the cluster.
+    /// The stored values that the version took from the cluster.
     pub used: Vec<(VariableKey, Option<Redacted<String>>)>,
 }
 
-/// What a user sets and removes.
+/// A user's request to set and remove variables.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VariableEdit {
     pub stack: String,
-    /// The env file whose variables are edited. `None`: each variable is edited wherever the stack
-    /// has its name.
+    /// The env file whose variables are edited. With `None`, each variable is edited wherever the
+    /// stack has a variable of that name.
     pub file: Option<String>,
     /// By name. `None` removes the variable.
     pub values: BTreeMap<String, Option<Redacted<String>>>,
 }
 
-/// What those who may deploy a stack learn of its variables.
+/// A stack's variables as shown to users who may deploy the stack.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VariablesView {
     /// The cluster has the feature level to store variables.
@@ -118,10 +128,10 @@ pub struct VariablesView {
     pub files: Vec<String>,
     /// The names of the stack's secrets.
     pub secrets: Vec<String>,
-    /// The interpolations of the current version, each once and without its service. `None`: there
-    /// is no version, or its client has not recorded any.
+    /// The interpolations of the current version, deduplicated and without their service names.
+    /// `None` if there is no version, or its client did not record interpolations.
     pub current: Option<Vec<Filling>>,
-    /// The further interpolations of earlier versions.
+    /// Additional interpolations that occur only in earlier versions.
     pub earlier: Vec<Filling>,
 }
 
@@ -147,12 +157,13 @@ impl Filling {
     }
 }
 
-/// The data that the pieces make up.
+/// Concatenates the pieces into the secret's data.
 pub fn joined(pieces: &[SecretPiece]) -> String {
     pieces.iter().map(|piece| piece.text.0.as_str()).collect()
 }
 
-/// What a client sends in place of a secret's data, to learn whether the cluster has the same.
+/// Returns a fingerprint of a secret's data. A client sends it instead of the data, to check
+/// whether the cluster has the same data.
 pub fn fingerprint(data: &[u8]) -> String {
     Digest::from_sha256(sha2::Sha256::digest(data).into()).hex().to_owned()
 }

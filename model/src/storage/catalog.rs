@@ -1,8 +1,9 @@
 //! The backup catalog: the backups that the cluster expects to find in a repository.
 //!
-//! Each backup and each check compares the repository with the [`Catalog`]. A snapshot too few was
-//! deleted by somebody else. A snapshot too many was made by this cluster before its disks were put
-//! back, or by a copy of it. See docs/reference/restores.md.
+//! Each backup and each check compares the repository with the [`Catalog`]. A missing snapshot was
+//! deleted by somebody else. An unexpected snapshot was created either by this cluster before its
+//! disks were reverted to an earlier state, or by a clone of the cluster. See
+//! docs/reference/restores.md.
 
 use crate::{NodeId, OperationId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -17,11 +18,12 @@ const ATTEMPTS_MAX: usize = 32;
 /// former primary node may finish its upload late.
 const LATE_ATTEMPTS_MAX: usize = 4;
 
-/// The record of the snapshots of one volume, or of the cluster's state.
+/// The backup catalog: the expected restic snapshots of one volume, or of the cluster's state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename = "Ledger")]
 pub struct Catalog {
-    /// The last backups that have ended. Each may have left a snapshot that was never reported.
+    /// The ids of the most recent finished backup attempts. Each may have left a snapshot that was
+    /// never reported.
     pub attempts: Vec<OperationId>,
     pub inventory: Inventory,
 }
@@ -29,30 +31,33 @@ pub struct Catalog {
 /// What the last comparison of a repository with its catalog has found.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Inventory {
-    /// The leader raises the revision with each backup and each acceptance. A node reports the
-    /// revision that it has begun with, so its report can't undo a later change.
+    /// The leader increments the revision with each backup, and whenever the repository's snapshots
+    /// are accepted. A node reports the revision that it started from, so that its report can't
+    /// undo a later change.
     pub revision: u64,
     /// The cluster's own snapshots, the oldest first. If there are too many, these are the newest
     /// and a sample of the others.
     pub present: Vec<Noted>,
-    /// A snapshot up to this time counts as the cluster's own, although it is not noted.
+    /// Snapshots up to this time count as the cluster's own, even if they are not listed in the
+    /// inventory.
     pub accepted_until: Timestamp,
-    /// The snapshots that are gone although the retention keeps them, the oldest first.
+    /// The snapshots that are gone although the retention policy should have kept them, oldest
+    /// first.
     pub missing: Vec<Noted>,
-    /// The snapshots that the cluster does not remember.
+    /// The snapshots in the repository that the cluster has no record of.
     pub unknown: Option<Sighting>,
     /// The snapshots of other clusters that were restored from this one's state.
     pub of_drills: Option<Sighting>,
     /// The time in the [`Caveat::Restored`] of this cluster's own snapshots.
     pub restored_at: Option<Timestamp>,
-    /// For a repository in a directory: the node that has made the last backup. Another node may
-    /// see another directory at that path.
+    /// For a repository in a local directory: the node that made the last backup. On another node,
+    /// the same path may be a different directory.
     #[serde(rename = "folder_of")]
     pub directory_of: Option<NodeId>,
-    /// The last backup that the volume's primary node has noted on its disk.
+    /// The last backup that the volume's primary node has recorded on its own disk.
     pub disk_note: Option<DiskNote>,
     /// The cluster's own snapshots that are newer than the primary node's disk, which was reverted
-    /// to an earlier state. Only an acceptance clears this.
+    /// to an earlier state. Cleared only when the repository's snapshots are accepted.
     pub forgotten: Option<Sighting>,
 }
 
@@ -73,7 +78,7 @@ pub struct Noted {
     pub is_owed: bool,
 }
 
-/// Some snapshots of one kind.
+/// A summary of a set of snapshots of the same kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sighting {
     pub count: u32,
@@ -81,31 +86,33 @@ pub struct Sighting {
     pub newest_at: Timestamp,
 }
 
-/// The eight digits by which restic names a snapshot.
+/// The eight-digit short id of a restic snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ShortId(u32);
 
-/// Why a snapshot may not have the real data, as its maker has written into it.
+/// Why a snapshot may not contain production data. The cluster that creates the snapshot records
+/// this in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Caveat {
-    /// The cluster was restored at this time, and had not been told that it is the real one.
+    /// The cluster had been restored at this time, and was not yet marked as production.
     Restored(Timestamp),
-    /// The repository had snapshots that the cluster did not remember, or [`Hold::Moved`] applied.
+    /// The repository contained snapshots that the cluster had no record of, or [`Hold::Moved`]
+    /// applied.
     Disputed,
 }
 
-/// Why the leader lets no backup be removed.
+/// Why the leader blocks the removal of all backups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Hold {
-    /// The cluster was restored at this time, and has not been told that it is the real one.
+    /// The cluster was restored at this time, and has not been marked as production.
     Restored(Timestamp),
-    /// The node that has the data exists twice.
+    /// The node that has the data has been cloned, so two machines have its identity.
     Cloned,
     /// The node that has the data has recently changed its address on its own, as a clone would.
     Moved,
 }
 
-/// Who has made a snapshot with the id of a catalog's volume or cluster.
+/// Which cluster created a snapshot that carries the id of the catalog's volume or cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Maker {
     ThisCluster,
@@ -114,7 +121,7 @@ pub enum Maker {
     Unknown,
 }
 
-/// What a repository says about a snapshot.
+/// A snapshot's metadata, as read from the repository.
 #[derive(Debug, Clone, Copy)]
 pub struct Seen {
     pub snapshot: ShortId,
@@ -124,14 +131,16 @@ pub struct Seen {
 }
 
 impl Catalog {
-    /// Classifies a snapshot. Ids come before times, so that a wrong clock raises no alarm.
+    /// Classifies a snapshot. Ids take precedence over timestamps, so that a wrong clock raises no
+    /// alarm.
     pub fn maker_of(&self, seen: &Seen) -> Maker {
         let Inventory { present, missing, unknown, accepted_until, restored_at, .. } =
             &self.inventory;
         if present.iter().chain(missing).any(|noted| noted.snapshot == seen.snapshot) {
             return Maker::ThisCluster;
         }
-        // A restored cluster repeats the backup that was wanted in its state, with the same id.
+        // A restored cluster reruns the backup that was pending in the restored state, with the
+        // same id.
         if matches!(seen.caveat, Some(Caveat::Restored(at)) if Some(at) != *restored_at) {
             return Maker::Drill;
         }
@@ -141,9 +150,9 @@ impl Catalog {
         if was_ordered || is_accepted { Maker::ThisCluster } else { Maker::Unknown }
     }
 
-    /// Notes a backup that may leave a snapshot. In a long series of failures, the first and the
-    /// last attempts are the likeliest to have reached the repository, so a full list drops its
-    /// middle entry.
+    /// Records a backup attempt that may leave a snapshot. If the list is full, its middle entry is
+    /// dropped: in a long series of failures, the first and last attempts are the likeliest to have
+    /// reached the repository.
     pub fn note_attempt(&mut self, id: OperationId) {
         if self.attempts.len() >= ATTEMPTS_MAX {
             self.attempts.remove(ATTEMPTS_MAX / 2);
@@ -162,8 +171,8 @@ impl Catalog {
         }
     }
 
-    /// Prepares for a repository that may have any of the backups up to `now`, or none. Unknown
-    /// snapshots stay unknown if they are found again.
+    /// Resets the catalog for a repository that may contain any of the backups up to `now`, or none
+    /// of them. Unknown snapshots stay unknown if they are found again.
     pub fn start_over(&mut self, now: Timestamp) {
         let inventory = &mut self.inventory;
         inventory.revision += 1;
@@ -172,7 +181,8 @@ impl Catalog {
         inventory.present.iter_mut().for_each(|noted| noted.is_owed = false);
     }
 
-    /// Takes what a backup has `found`, if it could read the repository.
+    /// Updates the catalog with the inventory that a backup has `found`, if the backup could read
+    /// the repository.
     pub(super) fn after_backup(&mut self, found: Option<Inventory>) {
         if let Some(found) = found.filter(|found| found.revision == self.inventory.revision) {
             self.inventory = found;
@@ -181,8 +191,8 @@ impl Catalog {
         self.inventory.revision += 1;
     }
 
-    /// Takes what a check has `found`. If a backup has ended meanwhile, only the snapshots that the
-    /// check found missing count.
+    /// Updates the catalog with the inventory that a check has `found`. If a backup finished during
+    /// the check, only the check's list of missing snapshots is used.
     pub(super) fn after_check(&mut self, mut found: Inventory) {
         let own = &mut self.inventory;
         if found.revision == own.revision {
@@ -194,7 +204,8 @@ impl Catalog {
         }
     }
 
-    /// Notes a snapshot that a node has reported, unless a comparison has.
+    /// Records a snapshot that a node has reported, unless a comparison with the repository has
+    /// already recorded it.
     pub(super) fn note(&mut self, snapshot: &str, at: Timestamp) {
         let Inventory { present, accepted_until, .. } = &mut self.inventory;
         let is_new = |id: &ShortId| present.iter().all(|noted| noted.snapshot != *id);
@@ -219,7 +230,7 @@ impl Inventory {
 }
 
 impl Sighting {
-    /// Sums snapshots up. `None`: there are none.
+    /// Summarizes the snapshots. Returns `None` if there are none.
     pub fn of(snapshots: impl Iterator<Item = (Timestamp, ShortId)>) -> Option<Self> {
         let all: Vec<_> = snapshots.collect();
         let (newest_at, newest) = *all.iter().max()?;
@@ -239,7 +250,7 @@ impl fmt::Display for Sighting {
 }
 
 impl ShortId {
-    /// Shortens the id of a snapshot. `None`: it is no such id.
+    /// Shortens a snapshot id. Returns `None` if `snapshot` is not a valid id.
     pub fn of(snapshot: &str) -> Option<Self> {
         u32::from_str_radix(snapshot.get(..8)?, 16).ok().map(Self)
     }
@@ -252,7 +263,7 @@ impl fmt::Display for ShortId {
 }
 
 impl Caveat {
-    /// Completes "the backup is …".
+    /// Returns the text that completes the phrase "the backup is …".
     pub const fn describe(self) -> &'static str {
         match self {
             Self::Restored(_) => "from a restored cluster that may have been a drill",

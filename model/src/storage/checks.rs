@@ -19,7 +19,7 @@ pub const REPAIR_ADVICE: &str = "repair it as the guide on backups says and chec
 /// The checks of one repository. All volumes that are backed up to it get the same results.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Checks {
-    /// When the first backup was finished. Zero if that was before there were checks.
+    /// When the first backup finished. Zero if it predates support for checks.
     pub began_at: Timestamp,
     /// The check that is due or running.
     pub wanted: Option<OperationId>,
@@ -38,7 +38,7 @@ pub struct Checks {
 pub struct BootCheck {
     pub node_id: NodeId,
     pub boot: BootId,
-    /// Zero once an attempt has worked.
+    /// The number of remaining attempts. Set to zero once an attempt has succeeded.
     pub attempts_left: u8,
     /// The last attempt, and when it began.
     pub attempt: Option<(OperationId, Timestamp)>,
@@ -57,9 +57,9 @@ pub struct CheckRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "CheckVerdict")]
 pub struct CheckOutcome {
-    /// The share of the data that it has read.
+    /// The part of the repository's data that the check read.
     pub share: Share,
-    /// What restic says about the damage. `None`: it has found none.
+    /// The damage as described by restic. `None` if restic found no damage.
     pub damage: Option<String>,
     /// How the repository compares with the backup catalog. The leader moves this inventory into
     /// the catalog.
@@ -76,7 +76,7 @@ pub struct Share {
     pub of: u16,
 }
 
-/// A check or a restore test that has not worked.
+/// A failed check or restore test.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
     pub id: OperationId,
@@ -104,8 +104,9 @@ impl Share {
     /// about 1 GiB.
     const PACKS_MAX: usize = 64;
 
-    /// The share to read in a repository with this many packs. If the `last` check found damage,
-    /// its share is read again, because no other share can show that the damage is repaired.
+    /// Returns the part to read next in a repository with this many packs. If the `last` check
+    /// found damage, the same part is read again, because no other part can show that the damage is
+    /// repaired.
     pub fn after(last: Option<&CheckOutcome>, packs: usize) -> Self {
         let parts = u16::try_from(packs.div_ceil(Self::PACKS_MAX)).unwrap_or(u16::MAX);
         let of = parts.clamp(Self::PARTS_MIN, Self::PARTS_MAX);
@@ -118,7 +119,7 @@ impl Share {
         }
     }
 
-    /// The nearest share that exists.
+    /// Clamps the share to the valid range.
     #[must_use]
     pub fn bounded(self) -> Self {
         let of = self.of.clamp(Self::PARTS_MIN, Self::PARTS_MAX);
@@ -127,12 +128,13 @@ impl Share {
 }
 
 impl Checks {
-    /// What the last result says about damage.
+    /// Returns the damage that the last check found, if any.
     pub fn damage(&self) -> Option<&str> {
         self.last.as_ref()?.result.damage.as_deref()
     }
 
-    /// When the next check is due, if they are made this often. `None`: they are turned off.
+    /// Returns when the next check is due, given the interval `every`. `None` if checks are
+    /// disabled.
     pub fn due_at(&self, every: Option<Duration>, now: Timestamp) -> Option<Timestamp> {
         let every = period(every, CHECK_EVERY_DEFAULT)?;
         let retry =
@@ -140,27 +142,28 @@ impl Checks {
         Some(self.regular_time(every, now)).max(retry)
     }
 
-    /// The last attempt, if attempts have been failing for too long to be a passing outage.
+    /// Returns the last failed attempt, if attempts have been failing for longer than a transient
+    /// outage would explain.
     pub fn lasting_failure(&self, every: Option<Duration>, now: Timestamp) -> Option<&Attempt> {
         let every = period(every, CHECK_EVERY_DEFAULT)?;
         let is_overdue = now.since(self.regular_time(every, now)) > every.min(DAY);
         self.last_failure.as_ref().filter(|_| is_overdue)
     }
 
-    /// Whether `id` is the wanted check, the last check with a result, or the last failed one.
+    /// Whether `id` is the pending check, the last check with a result, or the last failed check.
     pub fn knows(&self, id: OperationId) -> bool {
         let last = self.last.as_ref().map(|record| record.id);
         let failed = self.last_failure.as_ref().map(|attempt| attempt.id);
         [self.wanted, last, failed].contains(&Some(id))
     }
 
-    /// Whether the check that is wanted is a [`BootCheck`].
+    /// Whether the pending check is a [`BootCheck`].
     pub fn only_compares(&self) -> bool {
         let attempt = self.after_boot.as_ref().and_then(|check| check.attempt);
         attempt.is_some_and(|(id, _)| self.wanted == Some(id))
     }
 
-    /// Notes the end of a check.
+    /// Records the end of a check.
     pub fn end(
         &mut self,
         id: OperationId,
@@ -185,8 +188,8 @@ impl Checks {
     fn regular_time(&self, every: Duration, now: Timestamp) -> Timestamp {
         match &self.last {
             None => after(self.began_at, every.min(HOUR), now),
-            // A damaged repository is checked at least daily, so that the condition about the
-            // damage ends soon after a repair.
+            // A damaged repository is checked at least daily, so that the condition that reports
+            // the damage clears soon after a repair.
             Some(last) if last.result.damage.is_some() => after(last.at, every.min(DAY), now),
             Some(last) => after(last.at, every, now),
         }
@@ -194,8 +197,8 @@ impl Checks {
 }
 
 impl StateRestoreTests {
-    /// When the next restore test is due, if the last backup was finished at `backed_up_at`.
-    /// `None`: they are turned off.
+    /// Returns when the next restore test is due, given that the last backup finished at
+    /// `backed_up_at`. `None` if restore tests are disabled.
     pub fn due_at(
         &self,
         every: Option<Duration>,
@@ -217,8 +220,8 @@ fn period(every: Option<Duration>, default: Duration) -> Option<Duration> {
     Some(every.unwrap_or(default)).filter(|period| !period.is_zero())
 }
 
-/// The end of a wait that has begun at `start`. A start far ahead is from a clock that was wrong,
-/// and causes no wait.
+/// Returns the end of a wait that began at `start`. A `start` far in the future must come from a
+/// wrong clock, so it causes no wait.
 fn after(start: Timestamp, wait: Duration, now: Timestamp) -> Timestamp {
     if start.since(now) > HOUR { now } else { start.plus(wait) }
 }

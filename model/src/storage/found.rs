@@ -1,8 +1,8 @@
 //! The volume data that nodes find on their disks, which may be newer than the leader's record.
 //!
-//! A node stores a generation marker beside the data of each volume, with its id and its epoch. The
-//! record can fall behind the generation markers: the cluster's state was restored from a backup,
-//! or a machine has left and joined as a new node. See docs/explanations/volumes.md.
+//! A node stores a generation marker, containing the volume's id and epoch, next to each volume's
+//! data. The leader's record can fall behind the markers if the cluster's state was restored from a
+//! backup, or if a machine left and rejoined as a new node. See docs/explanations/volumes.md.
 
 use crate::{NodeId, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -11,19 +11,21 @@ use std::collections::BTreeSet;
 /// The maximum number of entries of one node's report about its disk.
 pub const FOUND_MAX: usize = 20_000;
 
-/// The epoch in the generation marker of a standby copy that was retained because no order asked
-/// for it. Real epochs begin at 1, so such a copy contradicts no record, and holds up no failover.
+/// The epoch written to the generation marker of a standby copy that the node retained because the
+/// leader's instructions did not mention the copy. Real epochs begin at 1, so such a copy conflicts
+/// with no volume record, and blocks no failover.
 pub const UNKNOWN_COPY_EPOCH: u64 = 0;
 
-/// A local volume that has a generation marker, or was retained. This is only its node's claim.
+/// A local volume that has a generation marker, or was retained. This is reported by its node, and
+/// is not verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundData {
     /// The name of the local volume.
     pub name: String,
-    /// The volume and the epoch whose data it is.
+    /// The volume id and epoch from the data's generation marker.
     #[serde(rename = "stamp")]
     pub marker: Option<(VolumeId, u64)>,
-    /// It was renamed to make way for other data.
+    /// Whether the local volume was renamed, to free its name for other data.
     #[serde(rename = "is_aside")]
     pub is_retained: bool,
 }
@@ -31,37 +33,39 @@ pub struct FoundData {
 /// What the leader keeps of a node's reports about its disk.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct NodeData {
-    /// The cluster was recovered, and the node has not reported its generation markers since, nor
-    /// was it declared off.
+    /// Whether the node's report is outstanding: since the cluster was recovered, the node has
+    /// neither reported its generation markers nor been declared powered off.
     pub owes_report: bool,
     /// The data that no volume's record accounts for.
     pub strays: Vec<FoundData>,
 }
 
-/// Why the leader does not trust its record of a volume. It then starts and stops none of the
-/// volume's tasks.
+/// Why the leader does not trust its record of a volume. While this applies, the leader neither
+/// starts nor stops the volume's tasks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Doubt {
-    /// The record is from a recovered state. It counts again once all nodes have reported, if none
-    /// has newer data.
+    /// The record comes from a recovered cluster state. It is trusted again once all nodes have
+    /// reported, provided that none has newer data.
     Recovered,
-    /// The recovered state did not have the volume. The record was made from the generation marker,
-    /// which is the note that a node keeps beside a volume's data. Only the operator confirms it.
+    /// The recovered state did not contain the volume, so the record was created from the
+    /// generation marker that a node keeps next to the volume's data. Only the operator can confirm
+    /// the record.
     Unknown,
-    /// The primary node's disk was reverted to a snapshot, and this standby has newer data. That
-    /// lasts until the operator chooses, or the newer disk returns. This needs feature level 10.
+    /// The primary node's disk was reverted to a snapshot, and this standby has newer data. The
+    /// conflict lasts until the operator chooses which data to keep, or the newer disk returns.
+    /// Requires feature level 10.
     #[serde(rename = "PutBack")]
     Reverted(NodeId),
 }
 
-/// The tasks that a node neither starts nor stops for the leader, whether its assignments list them
-/// or not.
+/// The tasks that a node leaves as they are: it neither starts nor stops them on the leader's
+/// behalf, whether or not its assignments list them.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Standstill {
     /// The standstill covers the tasks that mount a volume with one of these names.
     pub volumes: BTreeSet<String>,
-    /// The standstill also covers each task that has a named volume and is not listed in the
-    /// assignments, because the node still owes the report about its disk.
+    /// Whether the standstill also covers every task that has a named volume and is not listed in
+    /// the assignments. This is set while the node's report about its disk is outstanding.
     pub keeps_unlisted: bool,
 }
 

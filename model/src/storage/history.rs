@@ -1,8 +1,8 @@
-//! The backups that the cluster knows a volume to have made.
+//! A volume's backup history, as recorded by the cluster.
 //!
-//! A repository is no witness: other clusters may share it, and each node that has its credentials
-//! can write any tags and any time into it. So a restore compares the repository's list with this
-//! record.
+//! A repository's own list can't be trusted: other clusters may share the repository, and any node
+//! with its credentials can write arbitrary tags and timestamps. So a restore compares the
+//! repository's list with this history.
 
 use super::catalog::{Catalog, Maker};
 use super::listed::ListedBackup;
@@ -13,37 +13,38 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of backups in a [`BackupHistory`].
 pub const KNOWN_BACKUPS_MAX: usize = 128;
 
-/// The digits of a snapshot's id that are kept. Old versions of restic report only
+/// How many digits of a snapshot's id are stored. Old versions of restic report only
 /// [`SNAPSHOT_DIGITS_MIN`].
 const SNAPSHOT_DIGITS_MAX: usize = 16;
 const SNAPSHOT_DIGITS_MIN: usize = 8;
 
-/// The last backups of a volume, in any repository. It outlives the volume's settings.
+/// The most recent backups of a volume, across all repositories. The history is kept when the
+/// volume's settings are changed or removed.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct BackupHistory {
     /// In the order in which they were made.
     pub known: Vec<KnownBackup>,
-    /// There may be backups from before the first of `known`.
+    /// Whether there may be backups older than the first entry of `known`.
     pub is_partial: bool,
-    /// The volume from whose backup this volume was restored before it had made any backup itself.
-    /// That backup counts as this volume's first.
+    /// Set if this volume was restored from another volume's backup before it had any backup of its
+    /// own. That backup counts as this volume's first.
     pub origin: Option<Origin>,
 }
 
-/// A backup that the leader has ordered, or has restored.
+/// A backup that the leader has requested or restored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownBackup {
-    /// The start of the id of restic's snapshot.
+    /// A prefix of the restic snapshot id.
     pub snapshot: String,
-    /// Its data is not newer than this, by the leader's clock.
+    /// The backup's data is no newer than this time, by the leader's clock.
     pub at: Timestamp,
-    /// The size of its files, as the node that made it has reported. Before restic 0.17 a
-    /// repository does not list that.
+    /// The size of the backup's files, as reported by the node that made it. Before restic 0.17, a
+    /// repository does not list sizes.
     #[serde(default, with = "Added::<9, 870>")]
     pub size_bytes: Option<u64>,
 }
 
-/// The backup from which a volume has begun.
+/// The backup from which a volume was initialized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// The name of the volume that was backed up.
@@ -52,14 +53,15 @@ pub struct Origin {
     pub backup: KnownBackup,
 }
 
-/// What a snapshot is to a volume, the most trusted first.
+/// How a snapshot relates to a volume's backup history, from most to least trusted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SnapshotStatus {
     /// The snapshot is in the volume's backup history.
     Known,
     /// The snapshot has the volume's id, and is from before the start of a partial history.
     Older,
-    /// It has the volume's id, but the history would have it if the cluster had seen it being made.
+    /// The snapshot has the volume's id, but is missing from the history, so the cluster did not
+    /// see it being created.
     Unrecorded,
     /// The snapshot belongs to another volume.
     Foreign,
@@ -72,12 +74,12 @@ pub struct Evaluated<'a> {
     pub standing: SnapshotStatus,
     /// Its index in [`BackupHistory::known`].
     pub index: Option<usize>,
-    /// The snapshot's own time, unless the cluster knows that to be too late.
+    /// The snapshot's own timestamp, unless the cluster knows that the snapshot is older than that.
     pub at: Timestamp,
 }
 
 impl KnownBackup {
-    /// Shortens the id of the snapshot.
+    /// Creates an entry, storing only a prefix of the snapshot id.
     pub fn new(snapshot: &str, at: Timestamp) -> Self {
         Self {
             snapshot: snapshot.chars().take(SNAPSHOT_DIGITS_MAX).collect(),
@@ -86,7 +88,7 @@ impl KnownBackup {
         }
     }
 
-    /// Whether it is the snapshot with this whole id.
+    /// Whether this entry is for the snapshot with the given full id.
     pub fn is(&self, snapshot: &str) -> bool {
         self.snapshot.len() >= SNAPSHOT_DIGITS_MIN && snapshot.starts_with(&self.snapshot)
     }

@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-/// A node that lacks these paths gives the task the socket of its own daemon.
+/// The Docker socket paths. If a task binds such a path and the node lacks it, the node mounts its
+/// own daemon's socket instead.
 pub const DOCKER_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 
 /// Paths that belong to the system, although an application may keep data in a directory below
@@ -26,13 +27,14 @@ const SYSTEM_TREES: &str = "/bin /boot /dev /lib /lib64 /proc /sbin /sys /etc/ss
     /usr/share/ca-certificates /usr/share/fonts /usr/share/zoneinfo /var/lib/docker/containers \
     /var/log/journal /var/run/dbus";
 
-/// How a bind restricts the nodes of its task. A bind without a rule has Swarm's meaning.
+/// How a bind mount restricts the nodes that its task can run on. A bind without a rule behaves as
+/// in Swarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BindRule {
     pub data: BindData,
-    /// The first deployment of the service makes the source, if no node has it.
+    /// Whether the service's first deployment creates the source path, if no node has it.
     pub is_made_once: bool,
-    /// The user has said that the data is for sharing.
+    /// Whether the user has declared that several tasks may write the data.
     pub has_many_writers: bool,
 }
 
@@ -55,12 +57,13 @@ pub struct HostBind<'a> {
     pub source: &'a str,
     pub target: &'a str,
     pub is_writable: bool,
-    /// The node makes or replaces a missing source automatically.
+    /// Whether the node automatically creates or substitutes a missing source path.
     pub is_provided: bool,
     pub rule: Option<BindRule>,
 }
 
-/// What the managers know of one path. It outlives the services and the nodes that it names.
+/// What the managers know about one host path. The record is kept after the services and nodes that
+/// it refers to are removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPath {
     pub id: HostPathId,
@@ -76,7 +79,8 @@ pub struct HostPath {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PathHolder {
     pub node_id: NodeId,
-    /// The name of the service whose task was sent there. `None`: an admin has named the node.
+    /// The name of the service whose task was assigned to the node. `None` if an admin specified
+    /// the node.
     pub service: Option<String>,
     /// The slot of the task that was sent to the node. Replicas that have one set of data are
     /// recorded as slot 1.
@@ -93,20 +97,21 @@ pub enum PathKind {
     Special,
 }
 
-/// A node's answer about one path.
+/// A node's report about one path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PathReport {
     pub kind: PathKind,
-    /// The inode of the file or directory, and the nanoseconds of its last change. `None` if the
-    /// file or directory is empty. Two nodes that give the same numbers see the same files.
+    /// The inode of the file or directory, and the nanoseconds of its last change. `None` if it is
+    /// empty. If two nodes report the same numbers, they see the same files.
     pub content: Option<(u64, i64)>,
 }
 
-/// Asks a node what it has at these absolute paths. A path that it can't look at has no answer.
+/// Asks a node what it has at these absolute paths. A path that the node can't inspect is omitted
+/// from the response.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InspectPaths {
     pub paths: BTreeSet<String>,
-    /// The node first makes a directory at each path that is missing.
+    /// Whether the node first creates a directory at each missing path.
     pub makes_missing: bool,
 }
 
@@ -116,7 +121,7 @@ impl HostBind<'_> {
         self.rule.map(|rule| rule.data)
     }
 
-    /// Whether a replica stays on the node on which it first gets this bind.
+    /// Whether this bind pins a replica to the node on which the replica first mounts it.
     pub fn pins(&self) -> bool {
         self.data() == Some(BindData::One)
             || (self.data() == Some(BindData::Each) && self.is_writable)
@@ -134,7 +139,8 @@ impl HostPath {
         Path::new(&self.path) == Path::new(path)
     }
 
-    /// The owner (`holder`) to add when this slot of a service gets `bind` on the node, if any.
+    /// Returns the owner (`holder`) to record when this slot of a service mounts `bind` on the
+    /// node, or `None` if there is nothing to record.
     pub fn new_holder(
         &self,
         bind: HostBind<'_>,
@@ -181,7 +187,8 @@ pub fn overlap(one: &str, other: &str) -> bool {
     Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
 }
 
-/// Whether the name shows a socket, a device or a part of the node's system, which is no data.
+/// Whether the path's name indicates a socket, a device or a system path, rather than application
+/// data.
 pub fn is_of_system(source: &str) -> bool {
     let path = Path::new(source);
     path.extension().is_some_and(|ending| ending == "sock" || ending == "socket")

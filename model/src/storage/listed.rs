@@ -15,10 +15,10 @@ pub struct ListedBackup {
     pub volume_id: Option<VolumeId>,
     /// The host name of the node that made it.
     pub host: String,
-    /// The id under which the leader has ordered it.
+    /// The id of the leader's request for this backup.
     #[serde(default, with = "Added::<9, 41>")]
     pub backup_id: Option<OperationId>,
-    /// The names of the other volumes of its group at that time.
+    /// The names of the other volumes in the volume's consistency group at the time of the backup.
     #[serde(default, with = "Added::<9, 42>")]
     pub with: Vec<String>,
     /// All snapshots that have this same id were captured at the same instant.
@@ -29,7 +29,7 @@ pub struct ListedBackup {
 }
 
 impl ListedBackup {
-    /// What a backup catalog needs to classify it.
+    /// Returns the metadata that a backup catalog needs to classify this backup.
     pub fn seen(&self) -> Option<Seen> {
         let Self { at, backup_id, caveat, .. } = *self;
         Some(Seen { snapshot: ShortId::of(&self.snapshot)?, at, backup_id, caveat })

@@ -1,7 +1,8 @@
-//! The settings and records about stored data that several objects hold: a volume, a service's
-//! spec, a node and the cluster.
+//! Storage settings and records that are shared by several object types: volumes, service specs,
+//! nodes and the cluster.
 //!
-//! They know none of those objects. [`crate::volume`] re-exports those about volumes.
+//! This module depends on none of those object types. [`crate::volume`] re-exports the items that
+//! concern volumes.
 
 pub mod catalog;
 pub mod checks;

@@ -1,4 +1,4 @@
-//! What the user asks for a volume: backups, standby copies and failover.
+//! The user's settings for a volume: backups, standby copies and failover.
 
 use crate::Timestamp;
 use crate::codec::Setting;
@@ -30,23 +30,24 @@ pub const COPIES_MAX: u8 = 4;
 pub struct VolumePolicy {
     pub backup: Option<BackupPolicy>,
     pub copies: Option<CopyPolicy>,
-    /// The volume stands apart: its data need not be of the same instant as that of the other
+    /// Whether the volume is independent: its data need not be crash-consistent with the other
     /// volumes of its tasks.
     #[serde(default, with = "Setting::<9, 1>")]
     pub apart: bool,
     #[serde(default, with = "Setting::<9, 80>")]
     pub snapshots: Snapshots,
-    /// No second task or container may write the volume while one does.
+    /// Whether only one task or container at a time may write the volume.
     #[serde(default, with = "Setting::<9, 60>")]
     pub one_writer: bool,
-    /// What a service's declaration turns off. Whatever else it leaves out stays as the volume has
-    /// it. A volume's own policy can only have [`Protection::OneWriter`] here, which says that its
-    /// data is for sharing.
+    /// The protections that a service's declaration explicitly turns off. Settings that the
+    /// declaration merely omits keep their current value on the volume. In a volume's own policy,
+    /// the only possible entry is [`Protection::OneWriter`], which marks the data as shared between
+    /// writers.
     #[serde(default, with = "Setting::<9, 61>")]
     pub off: BTreeSet<Protection>,
 }
 
-/// A part of a [`VolumePolicy`] that only an explicit "off" ends.
+/// A setting of a [`VolumePolicy`] that stays on until it is explicitly turned off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Protection {
     Backups,
@@ -63,13 +64,14 @@ pub enum Protection {
 }
 
 impl VolumePolicy {
-    /// Whether the volume must be stored on btrfs, for copies or for its own sake.
+    /// Whether the volume must be stored on btrfs, because it has standby copies or has snapshots
+    /// enabled.
     pub const fn needs_snapshots(&self) -> bool {
         self.copies.is_some() || matches!(self.snapshots, Snapshots::On { .. })
     }
 
-    /// The data that the volume's images must hold. If copies and snapshots both name a size, the
-    /// greater counts.
+    /// Returns how much data the volume's btrfs images must be able to hold. If the copy and
+    /// snapshot settings both specify a size, the larger is used.
     pub fn image_size_bytes(&self) -> Option<u64> {
         let for_snapshots = match self.snapshots {
             Snapshots::On { size_bytes } => size_bytes,
@@ -91,7 +93,7 @@ impl VolumePolicy {
 }
 
 impl Protection {
-    /// Every part. One that lies within another follows it.
+    /// All protections. A nested setting is listed after its parent.
     pub const ALL: &[Self] = &[
         Self::Backups,
         Self::Schedule,
@@ -121,8 +123,8 @@ impl Protection {
         }
     }
 
-    /// Gives `to` this part as `from` has it, or lacks it. A part within another is set only if
-    /// `to` has that other.
+    /// Copies this setting, or its absence, from `from` to `to`. A nested setting is set only if
+    /// `to` has its parent setting.
     pub fn copy(self, from: &VolumePolicy, to: &mut VolumePolicy) {
         match self {
             Self::Backups => to.backup.clone_from(&from.backup),
@@ -154,8 +156,8 @@ impl Protection {
 /// snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Snapshots {
-    /// Nothing was said. A declaration leaves the volume as it is, and the end of copies turns
-    /// snapshots on.
+    /// Not specified. In a declaration, this leaves the volume unchanged. If standby copies are
+    /// turned off in this state, snapshots are turned on.
     #[default]
     Unset,
     Off,
@@ -165,11 +167,11 @@ pub enum Snapshots {
     },
 }
 
-/// A repository of restic, and the secret that opens it.
+/// A restic repository, and the secret with its credentials.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Repository {
-    /// As restic writes it: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute path on the
-    /// node.
+    /// The location in restic's syntax: `s3:HOST/BUCKET`, `sftp:USER@HOST:/PATH`, or an absolute
+    /// path on the node.
     pub location: String,
     /// The name of a secret, whose content is read by
     /// [`crate::volume::credentials::Credentials::parse`].
@@ -180,7 +182,7 @@ pub struct Repository {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupPolicy {
     pub repository: Repository,
-    /// `None`: only when the user asks.
+    /// The backup schedule. With `None`, backups run only on request.
     pub schedule: Option<Schedule>,
     pub keep: Retention,
     /// The longest time for which the volume's containers are frozen. A backup that needs longer
@@ -192,7 +194,7 @@ pub struct BackupPolicy {
     /// A shell command that runs in the task once the files have been read, whether that worked or
     /// not.
     pub after: Option<String>,
-    /// A shell command that proves a restored backup to be good, in the image of a service that
+    /// A shell command that verifies a restored backup. It runs in the image of a service that
     /// mounts the volume.
     #[serde(default, with = "Setting::<9, 48>")]
     pub verify: Option<String>,
@@ -202,8 +204,8 @@ pub struct BackupPolicy {
     /// The time between two checks of the repository. Zero: only on request.
     #[serde(default, with = "Setting::<9, 21>")]
     pub check_every: Option<Duration>,
-    /// A smaller backup is too small to be trusted. `None`: one that is far smaller than the one
-    /// before, or empty after one that was not.
+    /// The minimum size of a trusted backup. With `None`, a backup is untrusted if it is far
+    /// smaller than the previous backup, or if it is empty and the previous backup was not.
     #[serde(default, with = "Setting::<9, 22>")]
     pub size_bytes_min: Option<u64>,
 }
@@ -213,7 +215,7 @@ pub struct BackupPolicy {
 pub struct ClusterBackupPolicy {
     /// The repository holds the cluster's keys, so no volume shares its location or its password.
     pub repository: Repository,
-    /// `None`: only when the user asks.
+    /// The backup schedule. With `None`, backups run only on request.
     pub schedule: Option<Schedule>,
     pub keep: Retention,
     /// The time between two checks of the repository. Zero: only on request.
@@ -246,7 +248,7 @@ impl Retention {
     }
 }
 
-/// The settings that together say for how long a backup stays.
+/// The settings that together determine how long a backup is kept.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetentionTerms {
     pub keep: Retention,
@@ -269,10 +271,10 @@ pub struct CopyPolicy {
     pub count: u8,
     /// The time between two snapshots.
     pub every: Duration,
-    /// The data that a btrfs image must hold, on nodes whose data root is not btrfs. Without it
-    /// such nodes can't have the volume.
+    /// How much data a btrfs image must be able to hold, on nodes whose data root is not btrfs. If
+    /// this is unset, such nodes can't store the volume.
     pub size_bytes: Option<u64>,
-    /// The most that the primary node sends for this volume, to all copies together.
+    /// The bandwidth limit for the primary node's transfers of this volume, shared by all copies.
     pub bytes_per_second_max: Option<u64>,
     /// The leader fails over automatically to a copy that is at most this old. The volume's tasks
     /// are then fenced.

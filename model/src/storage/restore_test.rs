@@ -13,7 +13,7 @@ pub const VERIFY_EVERY_DEFAULT: Duration = Duration::from_secs(24 * 3_600);
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename = "Rehearsals")]
 pub struct RestoreTests {
-    /// When the leader first had both the command and a backup.
+    /// When the volume first had both a verify command and a backup, as seen by the leader.
     pub since: Option<Timestamp>,
     pub running: Option<RestoreTest>,
     pub last_success: Option<Proof>,
@@ -27,9 +27,9 @@ pub struct RestoreTests {
 pub struct RestoreTest {
     pub id: OperationId,
     pub started_at: Timestamp,
-    /// `None`: the leader has yet to choose.
+    /// The node that runs the test. `None` until the leader has chosen a node.
     pub node_id: Option<NodeId>,
-    /// The nodes that were asked and could not do it, each with its reason.
+    /// The nodes that were unable to run the test, each with its reason.
     pub unfit: Vec<(NodeId, String)>,
 }
 
@@ -39,7 +39,7 @@ pub struct Proof {
     pub id: OperationId,
     /// When it ended.
     pub at: Timestamp,
-    /// The start of the id of restic's snapshot.
+    /// A prefix of the restic snapshot id.
     pub snapshot: String,
     pub node_id: NodeId,
     /// The time for the restore and the command together.
@@ -61,7 +61,7 @@ pub struct FailedRehearsal {
 pub enum RestoreTestOutcome {
     /// The command has succeeded on this snapshot of the volume.
     Passed(String),
-    /// The backup did not come back, or the command has failed on it.
+    /// The backup could not be restored, or the verify command failed on the restored data.
     Failed(String),
     /// The node lacks something, such as disk space or access to the repository. That says nothing
     /// about the backup.
@@ -69,14 +69,14 @@ pub enum RestoreTestOutcome {
 }
 
 impl RestoreTest {
-    /// A restore test without a node.
+    /// Creates a restore test that is not yet assigned to a node.
     pub const fn new(id: OperationId, started_at: Timestamp) -> Self {
         Self { id, started_at, node_id: None, unfit: Vec::new() }
     }
 }
 
 impl RestoreTests {
-    /// When a new proof is due. `None`: there is no backup yet.
+    /// Returns when the next successful restore test is due. `None` if there is no backup yet.
     pub fn due(&self, every: Duration) -> Option<Timestamp> {
         self.last_success.as_ref().map(|proof| proof.at.plus(every)).or(self.since)
     }

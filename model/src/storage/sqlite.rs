@@ -1,4 +1,5 @@
-//! The search for SQLite files, which make a volume a database whatever its service is called.
+//! Detection of SQLite files. A volume that contains such a file is treated as a database, whatever
+//! its service is called.
 
 use crate::rpc::query::NodeQuery;
 use crate::rpc::{Method, RpcError};
@@ -18,8 +19,9 @@ pub enum DataDirectory {
     Path(String),
 }
 
-/// Asks a node whether each directory has an SQLite file. A directory that can't be read in time
-/// has no answer. In a large directory, only the files nearest to its root are read.
+/// Asks a node whether each directory contains an SQLite file. A directory that can't be read in
+/// time is omitted from the response. In a large directory, only the files nearest to its root are
+/// read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FindSqlite(pub BTreeSet<DataDirectory>);
 

@@ -20,34 +20,34 @@ pub struct VolumeStatus {
     pub layout: Layout,
     /// The nodes that the leader has chosen for standby copies.
     pub copies: Vec<StandbyCopy>,
-    /// A copy from before this time does not count, because a restore or a reset has replaced its
-    /// data since.
+    /// Standby copies older than this time are ignored, because a restore or a reset has since
+    /// replaced the volume's data.
     pub history_began_at: Timestamp,
-    /// Why the volume is not as its policy or its operation asks, and what would help.
+    /// Why the volume does not match its policy or its current operation, with a suggested fix.
     pub problem: Option<String>,
-    /// The data of this epoch is not in place yet. This keeps the volume closed when an operation
-    /// fails that had no data to go back to: the first restore of a new volume, or one that
-    /// replaced an unfinished switch.
+    /// Whether this epoch's data is not in place yet. This keeps tasks from using the volume after
+    /// a failed operation that had no earlier data to fall back to: the first restore of a new
+    /// volume, or an operation that replaced an unfinished switch.
     pub awaits_data: bool,
-    /// The primary node has acknowledged, in this epoch, that it fences every task of the volume.
-    /// Only then may the leader fail over automatically. Users see [`Self::failover_outcome`],
-    /// which also asks for all else that a failover needs.
+    /// Whether the primary node has acknowledged, in this epoch, that it fences every task of the
+    /// volume. Only then may the leader fail over automatically. Users see
+    /// [`Self::failover_outcome`] instead, which also checks all other preconditions of a failover.
     pub is_failover_armed: bool,
     pub backups: Backups,
-    /// The replacement of the data that is under way. There is one at a time.
+    /// The operation that is currently replacing the volume's data. At most one runs at a time.
     pub operation: Option<Operation>,
     /// How the last operation ended.
     pub last_operation: Option<Outcome>,
     /// Data of earlier epochs that is still on a node.
     pub former: Vec<FormerData>,
-    /// The other volumes of its group, sorted: tasks write them together with this one, so their
-    /// data is useful only if it is from the same instant. The list stays when the services are
-    /// removed.
+    /// The other volumes in this volume's consistency group, sorted. Tasks write them together with
+    /// this volume, so their data is useful only if it is from the same instant. The list is kept
+    /// when the services are removed.
     #[serde(default, with = "Added::<9, 2>")]
     pub together: Vec<VolumeId>,
-    /// Whether the leader would fail over if the primary node were lost now, or why not. It depends
-    /// on the time and on other objects, so it is never stored: a manager fills it in when it
-    /// answers, for a volume that asks for failover.
+    /// Whether the leader would fail over if the primary node were lost now, or why not. This
+    /// depends on the time and on other objects, so it is never stored. A manager computes it for
+    /// each response, if the volume has failover enabled.
     #[serde(default, with = "Added::<9, 4>")]
     #[serde(rename = "failover_verdict")]
     pub failover_outcome: Option<Result<(), ReportedError>>,
@@ -59,10 +59,10 @@ pub struct VolumeStatus {
     #[serde(default, with = "Added::<9, 47>")]
     #[serde(rename = "rehearsals")]
     pub restore_tests: RestoreTests,
-    /// The primary node and the standbys whose image of the volume lacks free space.
+    /// The nodes, primary or standby, whose btrfs image of the volume is short of free space.
     #[serde(default, with = "Added::<9, 81>")]
     pub shortages: Vec<(NodeId, Shortage)>,
-    /// The record may be older than what the disks have.
+    /// Set if this record may be older than the data on the nodes' disks.
     #[serde(default, with = "Setting::<9, 11>")]
     pub doubt: Option<Doubt>,
     /// A standby copy that was made before this epoch does not count, because the volume's data has
@@ -70,22 +70,23 @@ pub struct VolumeStatus {
     /// It is 0 if the data was last replaced under 0.1.0, or never.
     #[serde(default, with = "Added::<9, 483>")]
     pub history_first_epoch: u64,
-    /// The volume is removed with the preview that has made it. Its present data is then listed in
-    /// [`Self::former`] too, and the record is removed when that list has nothing more to discard.
+    /// Whether the volume is being removed with the preview that created it. Its current data is
+    /// then also listed in [`Self::former`]. The volume's record is removed once that list has
+    /// nothing left to discard.
     #[serde(default, with = "Setting::<9, 763>")]
     pub is_discarded: bool,
-    /// The volume belongs to a preview, and has had data that the preview may not have made. It is
-    /// then never removed with the preview.
+    /// Whether this volume of a preview has ever contained data that the preview may not have
+    /// created. If so, it is never removed with the preview.
     #[serde(default, with = "Setting::<9, 820>")]
     pub has_foreign_data: bool,
-    /// A deployer may have set one of the commands of the volume's backups.
+    /// Whether a deployer may have set any of the commands in the volume's backup policy.
     #[serde(default, with = "Added::<9, 932>")]
     pub has_deployers_commands: bool,
     /// The primary node says that it does not have the data.
     #[serde(default, with = "Added::<9, 933>")]
     pub is_data_missing: bool,
-    /// For a volume that fails over automatically: the paths that its tasks bind, and so need on a
-    /// standby.
+    /// For a volume with automatic failover: the host paths that its tasks bind-mount, which a
+    /// standby must therefore have too.
     #[serde(default, with = "Added::<9, 934>")]
     pub binds: Vec<String>,
     /// The standbys that lack one of the paths in `binds`, each with the first path that it lacks.
@@ -94,15 +95,16 @@ pub struct VolumeStatus {
     /// The standbys that can't read all of their copy.
     #[serde(default, with = "Added::<9, 937>")]
     pub damaged_copies: Vec<NodeId>,
-    /// The settings under which earlier backups were made, and which still keep them. The oldest
-    /// are first.
+    /// The retention settings under which earlier backups were made, and which still apply to those
+    /// backups. Oldest first.
     #[serde(default, with = "Added::<10, 340>")]
     pub earlier_terms: Vec<RetentionTerms>,
-    /// The terms that a deployer has replaced with weaker backups or none, until they are back or
-    /// an admin agrees.
+    /// The retention settings that applied before a deployer weakened or disabled the backups. Kept
+    /// until those settings are restored or an admin approves the change.
     #[serde(default, with = "Added::<10, 744>")]
     pub reduced_from: Option<Box<RetentionTerms>>,
-    /// All settings that go with [`Self::reduced_from`]. `None` if only its terms are known.
+    /// The full backup policy that corresponds to [`Self::reduced_from`]. `None` if only the
+    /// retention settings are known.
     #[serde(default, with = "Added::<11, 169>")]
     pub reduced_policy: Option<Box<super::policy::BackupPolicy>>,
     /// For a volume with copies: the images of its tasks, which the standbys fetch in advance.
@@ -110,22 +112,23 @@ pub struct VolumeStatus {
     pub images: Vec<String>,
 }
 
-/// A failover that has been made. What the old primary node wrote after the copy is not in the
-/// volume.
+/// A completed failover. Whatever the old primary node wrote after the standby copy was taken is
+/// missing from the volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PastFailover {
     pub at: Timestamp,
     /// The volume's primary node before the failover.
     pub from: NodeId,
-    /// The time of the copy that the volume went on with. `None`: the volume is set to `apart`, had
-    /// no copy, and went on empty.
+    /// The time of the standby copy that the volume failed over to. `None` if the volume is
+    /// independent (`apart`), had no copy, and continued empty.
     pub as_of: Option<Timestamp>,
 }
 
 /// How a node's btrfs image of a volume lacks free space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shortage {
-    /// The btrfs image is smaller than the volume's size needs, and the disk can't spare the rest.
+    /// The btrfs image is too small for the volume's configured size, and the disk lacks the space
+    /// to grow it.
     TooSmall { missing_bytes: u64 },
     /// The btrfs image has less free space than its reserve, and does not grow.
     NearlyFull,
@@ -152,7 +155,8 @@ impl Shortage {
 pub enum Layout {
     #[default]
     Directory,
-    /// A subvolume, on the data root or in an image. It has snapshots, so it can have copies.
+    /// A btrfs subvolume, on the data root or in a btrfs image. It supports snapshots, and so
+    /// standby copies.
     Btrfs,
 }
 
@@ -160,25 +164,26 @@ pub enum Layout {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandbyCopy {
     pub node_id: NodeId,
-    /// Everything that was written before this time is on that node's disk. `None`: the node has no
-    /// whole copy yet.
+    /// Everything that was written before this time is on the standby's disk. `None` if the standby
+    /// has no complete copy yet.
     pub as_of: Option<Timestamp>,
-    /// Why the copy does not advance.
+    /// Why the copy is not being updated.
     pub problem: Option<String>,
     /// The snapshots that the node has, the one of [`Self::as_of`] first. Snapshots of several
     /// volumes are from the same instant if, and only if, their ids are equal.
     #[serde(default, with = "Added::<9, 6>")]
     pub snapshots: Vec<u128>,
-    /// The serial of the transfer that has brought the copy.
+    /// The serial of the transfer that delivered the copy.
     #[serde(default, with = "Added::<10, 290>")]
     pub serial: Option<Serial>,
-    /// Those of [`VolumeStatus::images`] that the node has.
+    /// The entries of [`VolumeStatus::images`] that the node has.
     #[serde(default, with = "Added::<10, 297>")]
     pub images: Vec<String>,
 }
 
-/// The number of a transfer to one standby. The primary node notes it on its disk first, so a
-/// standby can have a greater one only if that disk was reverted to a snapshot.
+/// The sequence number of a transfer to one standby. The primary node persists the number before
+/// the transfer. So a standby can have a greater number only if the primary node's disk was
+/// reverted to a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Serial {
     pub epoch: u64,
@@ -213,15 +218,16 @@ pub struct Backups {
     /// When the leader began the first backup of a volume whose backups a service has declared.
     #[serde(default, with = "Added::<9, 27>")]
     pub first_tried_at: Option<Timestamp>,
-    /// The backup that the user has last cancelled, unless the one before it had failed. It is not
-    /// tried again.
+    /// The backup that the user last cancelled, unless the preceding backup had failed. A backup
+    /// recorded here is not retried.
     #[serde(default, with = "Added::<9, 28>")]
     pub cancelled: Option<OperationId>,
-    /// The first backup could not wait until the volume's service had settled, so another follows.
+    /// Whether the first backup had to run before the volume's service had settled. If so, another
+    /// backup follows.
     #[serde(default, with = "Added::<10, 360>")]
     pub is_provisional: bool,
-    /// A backup with the volume's name that existed when the volume began empty, although nobody
-    /// had chosen to start without that data.
+    /// A backup with this volume's name that already existed when the volume was created empty. Set
+    /// only if nobody had chosen to start without that data.
     #[serde(default, with = "Added::<10, 368>")]
     pub overlooked: Option<super::catalog::ShortId>,
     /// `None` until a backup or a check has ended at feature level 10.
@@ -236,32 +242,33 @@ pub struct Backups {
     pub accepted_move: Option<Timestamp>,
 }
 
-/// A backup that an admin has asked for. Unlike a deployer's, it may push an older one out.
+/// A backup that an admin has requested. Unlike a deployer's backup, it may cause the retention
+/// policy to remove an older backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AdminsBackup {
     pub id: OperationId,
-    /// The present retention alone decides which of the earlier backups stay.
+    /// Whether only the current retention policy decides which earlier backups are kept.
     pub applies_to_earlier: bool,
 }
 
-/// What came before the backups that are too small.
+/// The last good state before backups became suspiciously small.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Shrinkage {
-    /// The last backup that was large enough, which is not removed meanwhile. `None`: there was
-    /// none.
+    /// The last backup that was large enough, if any. It is protected from removal while backups
+    /// remain too small.
     pub good_snapshot: Option<String>,
     pub good_size_bytes: u64,
 }
 
-/// A backup has collapsed if the one before was more than this many times as large.
+/// A backup counts as collapsed if the previous backup was more than this many times as large.
 const COLLAPSE_FACTOR: u64 = 4;
-/// Below this size in bytes, shrinking does not count as a collapse of a backup, because a few
-/// lines more or less could cause it.
+/// Below this size in bytes, a shrinking backup does not count as collapsed, because a change of a
+/// few lines could explain the difference.
 const COLLAPSIBLE_BYTES_MIN: u64 = 4 << 10;
 
 impl Shrinkage {
-    /// Completes "the backup …" for one of this size, including what to do. `size_bytes_min` is
-    /// that of the policy.
+    /// Returns the text that completes "the backup …" for a backup of this size, including a
+    /// suggested fix. `size_bytes_min` comes from the backup policy.
     pub fn describe(&self, size_bytes: u64, size_bytes_min: Option<u64>) -> String {
         let trouble = match size_bytes_min {
             _ if size_bytes == 0 => "is empty",
@@ -277,8 +284,8 @@ impl Shrinkage {
 }
 
 impl Backups {
-    /// What [`Self::shrinkage`] is after a backup of this size. `size_bytes_min` is that of the
-    /// policy.
+    /// Returns the new value of [`Self::shrinkage`] after a backup of this size. `size_bytes_min`
+    /// comes from the backup policy.
     pub fn shrinkage_after(
         &self,
         size_bytes: u64,
@@ -291,14 +298,14 @@ impl Backups {
         let before = self.shrinkage.clone().or(last).unwrap_or_default();
         let has_collapsed = before.good_size_bytes >= COLLAPSIBLE_BYTES_MIN
             && size_bytes < before.good_size_bytes / COLLAPSE_FACTOR;
-        // A volume that has never had data, as one for uploads at first, has lost nothing.
+        // A volume that has always been empty, such as a new volume for uploads, has lost nothing.
         let was_emptied = size_bytes == 0 && before.good_size_bytes > 0;
         let is_too_small =
             size_bytes_min.map_or(was_emptied || has_collapsed, |min| size_bytes < min);
         is_too_small.then_some(before)
     }
 
-    /// The backup that is wanted, if an admin has asked for it.
+    /// Returns the pending backup, if an admin requested it.
     pub fn wanted_by_admin(&self) -> Option<AdminsBackup> {
         self.asked_by_admin.filter(|asked| self.wanted == Some(asked.id))
     }
@@ -308,7 +315,7 @@ impl Backups {
         self.last_failure.as_ref().filter(|failure| self.cancelled != Some(failure.id))
     }
 
-    /// Ends the backup that is wanted, which has worked.
+    /// Records that the pending backup has succeeded.
     pub fn succeed(&mut self, mut record: BackupRecord) {
         let catalog = self.catalog_mut();
         catalog.note_attempt(record.id);
@@ -322,14 +329,14 @@ impl Backups {
         self.wanted = None;
     }
 
-    /// Ends the backup that is wanted without a result, and returns its id.
+    /// Abandons the pending backup without a result, and returns its id.
     pub fn abandon(&mut self) -> Option<OperationId> {
         let id = self.wanted.take()?;
         self.catalog_mut().note_attempt(id);
         Some(id)
     }
 
-    /// Notes the end of a check.
+    /// Records the end of a check.
     pub fn end_check(
         &mut self,
         id: OperationId,
@@ -342,7 +349,8 @@ impl Backups {
         self.checks.end(id, outcome, at);
     }
 
-    /// The backup catalog. A new one accepts all that was made before there were catalogs.
+    /// Returns the backup catalog, creating it if necessary. A new catalog accepts all backups that
+    /// predate support for catalogs.
     pub fn catalog_mut(&mut self) -> &mut Catalog {
         self.catalog.get_or_insert_with(|| {
             let mut catalog = Box::<Catalog>::default();
@@ -359,8 +367,8 @@ impl Backups {
         })
     }
 
-    /// Forgets all that was true only of the former repository. If backups `were_made` anywhere,
-    /// the new one may have some of them.
+    /// Clears all state that applied only to the previous repository. If backups `were_made` in any
+    /// repository, the new repository may contain some of them.
     pub fn change_repository(&mut self, were_made: bool, now: Timestamp) {
         if were_made || self.last_success.is_some() {
             self.catalog_mut().start_over(now);
@@ -389,7 +397,7 @@ pub struct MadeBackup {
     pub added_bytes: u64,
     /// For how long containers were frozen.
     pub pause: Duration,
-    /// Trouble that left the backup good, such as a failure to remove old ones.
+    /// A problem that did not invalidate the backup, such as a failure to remove old backups.
     pub warning: Option<String>,
     /// Why this backup was not captured together with the backups of the other volumes of its
     /// group, although their settings allow that.
@@ -406,7 +414,7 @@ pub struct MadeBackup {
     /// The repository has refused to delete a file, so old backups stay in it.
     #[serde(default, with = "Added::<10, 342>")]
     pub is_append_only: bool,
-    /// With a first backup: the newest snapshot of another volume of the same name.
+    /// Only for a volume's first backup: the newest snapshot of another volume with the same name.
     #[serde(default, with = "Added::<10, 367>")]
     pub namesake: Option<super::catalog::ShortId>,
 }
@@ -419,7 +427,7 @@ impl From<&BackupRecord> for KnownBackup {
 }
 
 impl MadeBackup {
-    /// Adds trouble that leaves the backup good.
+    /// Adds a warning about a problem that does not invalidate the backup.
     pub fn warn(&mut self, text: &str) {
         let earlier = self.warning.take();
         self.warning =
@@ -438,29 +446,29 @@ pub struct Failure {
 /// A replacement of a volume's data: a move, a conversion, a restore, a failover, a reset or an
 /// adoption.
 ///
-/// All of them *stage* the new data on the target beside whatever is there, and then *switch* to it
-/// by one entry of the log, which names the new primary node and raises the epoch. Before the
-/// switch an operation can end without a trace. After it, the operation can only be finished, or be
-/// replaced by another.
+/// Every operation first *stages* the new data on the target node, next to any existing data. It
+/// then *switches* to the new data with a single Raft entry, which sets the new primary node and
+/// raises the epoch. Before the switch, an operation can be abandoned with no effect. After the
+/// switch, it can only be finished, or be replaced by another operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
     pub id: OperationId,
     pub source: DataSource,
-    /// The primary node afterwards. It may be the present one.
+    /// The primary node after the operation. It may be the current primary node.
     pub target: NodeId,
     pub step: Step,
     pub started_at: Timestamp,
     /// When the volume's tasks were told to stop.
     pub stopped_at: Option<Timestamp>,
-    /// The primary node does not answer and its tasks were given up, on the operator's confirmation
-    /// or after their fence.
+    /// Whether the primary node is unreachable and its tasks were given up, either on the
+    /// operator's confirmation or because their fencing deadline passed.
     pub is_holder_off: bool,
     /// For [`DataSource::Copy`]: the snapshot that the volumes of a group have in common. `None`:
     /// the newest.
     #[serde(default, with = "Setting::<9, 7>")]
     pub snapshot: Option<u128>,
-    /// The epoch after the switch, if that must skip some that a disk has and the record does not
-    /// know.
+    /// The epoch after the switch. Set only if the switch must skip epochs that exist on a disk but
+    /// are unknown to the volume's record.
     #[serde(default, with = "Setting::<9, 12>")]
     pub next_epoch: Option<u64>,
 }
@@ -488,9 +496,10 @@ pub enum DataSource {
 pub struct BackupChoice {
     /// The name of the volume that was backed up.
     pub volume: String,
-    /// That volume's id, if it is known. It tells apart the volumes of one name on several nodes.
+    /// That volume's id, if known. It distinguishes volumes that have the same name on different
+    /// nodes.
     pub volume_id: Option<VolumeId>,
-    /// The id of restic's snapshot, or the start of it.
+    /// The restic snapshot id, or a prefix of it.
     pub snapshot: Option<String>,
     /// Chooses the newest backup that is not after this time. With neither this nor `snapshot`, the
     /// newest of all is chosen.
@@ -500,9 +509,9 @@ pub struct BackupChoice {
 /// The steps of an [`Operation`], in their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Step {
-    /// The target stages the data, while the tasks go on.
+    /// The target stages the data, while the tasks keep running.
     Staging,
-    /// The tasks stop. From here on no task gets the volume.
+    /// The tasks are being stopped. From this step on, no new task can use the volume.
     Stopping,
     /// No task runs. The primary node sends the final incremental transfer, which is verified. Only
     /// [`DataSource::Holder`] has this step.
@@ -511,17 +520,17 @@ pub enum Step {
     Activating,
 }
 
-/// The end of an [`Operation`].
+/// The result of a finished [`Operation`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcome {
     pub id: OperationId,
     pub source: DataSource,
     pub at: Timestamp,
-    /// For how long no task could have the volume.
+    /// How long the volume was unavailable to tasks.
     pub stopped_for: Duration,
-    /// Why the operation was given up. The volume is then as it was.
+    /// Why the operation was abandoned. In that case the volume is unchanged.
     pub error: Option<String>,
-    /// When the operation began. All operations that one request begins have the same time.
+    /// When the operation began. All operations started by the same request have the same time.
     #[serde(default, with = "Added::<9, 10>")]
     pub started_at: Option<Timestamp>,
 }
@@ -532,11 +541,12 @@ pub struct FormerData {
     pub node_id: NodeId,
     pub epoch: u64,
     pub fate: Fate,
-    /// The local volume as which the node has set it aside. `None`: the node has not done so yet.
+    /// The name of the local volume under which the node has retained the data. `None` if the node
+    /// has not done so yet.
     #[serde(rename = "aside_as")]
     pub retained_as: Option<String>,
-    /// The start of the operation that replaced it. The data of several volumes with the same time
-    /// is from the same instant.
+    /// The start time of the operation that replaced this data. If several volumes have the same
+    /// time here, their former data is from the same instant.
     #[serde(default, with = "Added::<9, 13>")]
     pub replaced_at: Option<Timestamp>,
     /// The data is this snapshot of the node's standby copy, which was newer than the primary

@@ -14,7 +14,7 @@ pub struct VolumeSupport {
     pub programs: Option<Programs>,
 }
 
-/// Which of the programs for backups a node has.
+/// Which of the programs needed for backups are installed on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Programs {
     pub has_restic: bool,
@@ -29,7 +29,8 @@ pub enum BtrfsSupport {
     NoPrograms,
     /// The kernel has no btrfs, or no loop devices.
     NoKernel,
-    /// In an image on a loop device, which needs [`super::policy::VolumePolicy::image_size_bytes`].
+    /// Supported through a btrfs image on a loop device, which requires
+    /// [`super::policy::VolumePolicy::image_size_bytes`].
     Image,
     /// The data root is btrfs.
     Native,
@@ -39,6 +40,7 @@ pub enum BtrfsSupport {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumePlugin {
     pub name: String,
-    /// Its scope is `global`: a volume of one name is the same on all nodes.
+    /// Whether the plugin's scope is `global`, so that a volume name refers to the same volume on
+    /// all nodes.
     pub is_global: bool,
 }

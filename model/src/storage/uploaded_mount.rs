@@ -1,9 +1,10 @@
 //! The cluster's names for uploaded bind mounts and data directories, and the copies that tasks
 //! write to. See docs/reference/bind-mounts.md.
 //!
-//! A path is written as `.`, `./a/b`, `../a` or `~/a`. A data directory becomes a volume. Files
-//! become an image of the stack, which tasks mount. Both names follow from the path, so the specs
-//! and volumes of a stack show which kind each of its paths has. The names must never change.
+//! A path is written as `.`, `./a/b`, `../a` or `~/a`. A data directory becomes a volume. Uploaded
+//! files become an image of the stack, which tasks mount. The volume's or image's name is derived
+//! from the path, so a stack's specs and volumes show which kind each path is. This naming scheme
+//! must never change.
 
 use crate::image::hash::sha256;
 use crate::image::stack_images::{FILES_DIRECTORY, REGISTRY, part_for};
@@ -16,29 +17,31 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The label of a volume's mount, with the path of the directory that the volume stands for.
+/// The label on a volume mount that records the path of the data directory that the volume
+/// replaces.
 pub const PATH_LABEL: &str = "shoal.project-path";
 
-/// Begins the key of a directory's volume.
+/// The prefix of the key of a data directory's volume.
 pub const VOLUME_KEY_PREFIX: &str = "dir-";
 
-/// Begins the name of the local volume with a node's copy of files.
+/// The name prefix of a local volume that contains a node's copy of an uploaded bind mount.
 const COPY_PREFIX: &str = "files.";
 /// The number of hash digits at the end of the name of the local volume with a node's copy of
 /// files.
 const COPY_DIGITS: usize = 24;
 
-/// The only entry at the top of an image of files: the file or the directory itself.
+/// The name of the only top-level entry in an uploaded bind mount's image. That entry is the
+/// uploaded file or directory.
 pub const CONTENT: &str = "content";
 
-/// Ends the tag of files that no service may write. Nodes mount those only read-only, so no earlier
-/// task has written to their copy.
+/// The tag suffix for uploaded files that no service may write. Nodes only ever mount such files
+/// read-only, so no earlier task can have modified the node's copy.
 pub const READ_ONLY_MARK: &str = "-ro";
 
-/// The architecture of an image of files, which every node accepts.
+/// The architecture of an uploaded bind mount's image. Every node accepts it.
 pub const ANY_ARCHITECTURE: &str = "any";
 
-/// The maximum number of bytes that one path may have.
+/// The maximum total size in bytes of one uploaded path.
 pub const BYTES_MAX: u64 = 256 << 20;
 /// The maximum number of files and directories that one path may have.
 pub const ENTRIES_MAX: u64 = 200_000;
@@ -47,18 +50,19 @@ pub const ENTRIES_MAX: u64 = 200_000;
 /// checkouts of one commit.
 pub const LEFT_OUT: [&str; 2] = [".git", ".DS_Store"];
 
-/// The maximum number of characters of a path that a name shows.
+/// The maximum number of a path's characters that appear in a name derived from the path.
 const SHOWN_CHARS_MAX: usize = 80;
 /// The maximum number of bytes of the path in [`Written::InDirectory`].
 const EXAMPLE_BYTES_MAX: usize = 256;
 
-/// A node's copy of an uploaded bind mount that tasks have written to, or may have. The record
-/// begins when the node gets a task that could write, and outlives the service and its stack.
+/// A node's copy of an uploaded bind mount that tasks have, or may have, written to. The record is
+/// created when the node is assigned a task that could write to the copy. It outlives the service
+/// and its stack.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProjectCopy {
     pub id: ProjectCopyId,
     pub meta: Meta,
-    /// The image that it is made from, as specs name it.
+    /// The image that the copy was created from, as referenced in specs.
     pub image: String,
     pub node_id: NodeId,
     /// The stack of the first task that used the copy.
@@ -84,15 +88,16 @@ pub enum Written {
 }
 
 /// Asks a node what tasks have written to its copies of these images. A copy that the node can't
-/// read is left out of the answer, and one that it lacks has nothing written.
+/// read is omitted from the response. A copy that the node does not have is reported as unmodified.
 #[derive(Debug)]
 pub struct FindWrittenCopies(pub Vec<String>);
 
-/// A node's answer to [`FindWrittenCopies`], by the image.
+/// A node's response to [`FindWrittenCopies`], keyed by image.
 pub type CopyReports = BTreeMap<String, Option<Written>>;
 
 impl ProjectCopy {
-    /// The id follows from the image and the node, so all managers give a new record the same.
+    /// Derives the record's id from the image and the node, so that all managers assign the same id
+    /// to a new record.
     pub fn id_of(image: &str, node_id: NodeId) -> ProjectCopyId {
         let hash = sha256(format!("{node_id} {image}"));
         ProjectCopyId::from_bits(u128::from_str_radix(&hash.hex()[..32], 16).unwrap_or_default())
@@ -159,8 +164,9 @@ pub fn repository_of(image: &str) -> Option<&str> {
     image.split([':', '@']).next().filter(|_| name.starts_with(FILES_DIRECTORY))
 }
 
-/// The name of the local volume with a node's copy of the files in `image`. It has no `_`, so it is
-/// named after no stack, and no deployer can mount it by that name.
+/// Returns the name of the local volume that contains a node's copy of the files in `image`. The
+/// name contains no `_`, so it has no stack's prefix, and therefore no deployer can mount the
+/// volume by name.
 pub fn copy_name(image: &str) -> String {
     let repository = repository_of(image).unwrap_or_default();
     let shown = repository.rsplit_once('-').map_or(repository, |(start, _hash)| start);
@@ -174,7 +180,7 @@ pub fn is_copy_name(name: &str) -> bool {
         && name.rsplit_once('-').is_some_and(|(_, hash)| hash.len() == COPY_DIGITS)
 }
 
-/// The letters and digits of `shown` as words in lower case, and then a hash of `identity`.
+/// Returns the letters and digits of `shown` as lowercase words, followed by a hash of `identity`.
 fn unique_words(shown: &str, identity: &str, digits: usize) -> String {
     let shown = shown[..shown.floor_char_boundary(SHOWN_CHARS_MAX)].to_ascii_lowercase();
     let hash = sha256(identity);

@@ -1,4 +1,4 @@
-//! Raft entries: facts, computed by the leader, with the time and the ids inside.
+//! Raft entries. The leader computes each entry in full, including its timestamps and ids.
 
 use crate::cluster::node::{ManagerStatus, NodeDescription, NodeStatus};
 use crate::network::{Endpoint, MeshAddress};
@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 pub use crate::store::object::{Object, ObjectKey};
 
-/// Maximum number of actions in one entry; a loop with more proposes several entries.
+/// The maximum number of actions in one entry. A control loop with more actions proposes several
+/// entries.
 pub const ACTIONS_PER_COMMAND_MAX: usize = 2_000;
 
 /// One Raft entry: applied as a whole or not at all.
@@ -28,15 +29,16 @@ pub struct Command {
 /// [`StoreAction::feature_level`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreAction {
-    /// Makes an object; refused if its key or name is taken.
+    /// Creates an object. Rejected if its key or name is already in use.
     Create(Object),
-    /// Replaces an object; `meta.version` inside is the version that it was computed from, and any
-    /// other in the store refuses the entry as stale.
+    /// Replaces an object. Its `meta.version` is the version that the update was computed from. If
+    /// the store has a different version, the entry is rejected as stale.
     Update(Object),
-    /// Deletes an object; with a version, only that one.
+    /// Deletes an object. If a version is given, the object is deleted only if it still has that
+    /// version.
     Remove {
         key: ObjectKey,
-        /// The version that the decision was made on.
+        /// The object version on which the decision to delete was based.
         version: Option<Version>,
     },
     /// Binds a task to a node. Refused when the task has changed, or the node no longer takes
@@ -49,14 +51,14 @@ pub enum StoreAction {
         node_id: NodeId,
         /// Ids for volumes that do not exist yet on that node, by name.
         new_volumes: Vec<(VolumeId, String)>,
-        /// The task's addresses, each within a lease of the node. The action is refused if one is
-        /// in use.
+        /// The task's addresses, each within an address range leased to the node. The action is
+        /// rejected if any of them is in use.
         endpoints: Vec<Endpoint>,
     },
     /// Moves the desired state of a task forward; a move back is ignored.
     SetDesired { task_id: TaskId, desired: TaskState },
-    /// A status reported by an agent. An older state than the stored one, and an unknown task, are
-    /// ignored.
+    /// Records a task status reported by an agent. Ignored if the state is earlier than the stored
+    /// state, or if the task is unknown.
     SetTaskStatus { task_id: TaskId, status: Box<TaskStatus> },
     /// Liveness of a node; an unknown node is ignored.
     SetNodeStatus {
@@ -83,13 +85,15 @@ pub enum StoreAction {
     SetVolumesMaterialized { node_id: NodeId, names: Vec<String> },
     /// Counts one use of a join token.
     UseJoinToken { role: NodeRole },
-    /// The node's addresses in the mesh; ignored when it has some, or is unknown.
+    /// Sets the node's mesh addresses. Ignored if the node already has mesh addresses, or is
+    /// unknown.
     SetNodeMesh {
         node_id: NodeId,
         /// The addresses. Refused when another node has one of them.
         mesh: MeshAddress,
     },
-    /// Every node supports this level: leaders may now propose it.
+    /// Records that every node supports this feature level, so leaders may propose entries that
+    /// require it.
     RaiseFeatureLevel(u32),
     /// Asks a task to stop, and records that [it is given up](crate::Task::is_given_up). Refused
     /// unless its node is down. An unknown task is ignored.
@@ -97,9 +101,9 @@ pub enum StoreAction {
 }
 
 impl StoreAction {
-    /// The store feature level that a manager needs to apply it.
+    /// Returns the store feature level that a manager needs to apply this action.
     pub fn feature_level(&self) -> u32 {
-        // No wildcard: a new action or kind of object has to state its level.
+        // No wildcard arm, so that every new action or object kind has to specify its level.
         match self {
             Self::Create(object) | Self::Update(object) => object.key().feature_level(),
             Self::Remove { key, .. } => key.feature_level(),
@@ -161,8 +165,8 @@ pub enum Rejection {
     /// The join token expired or was used up in the meantime.
     #[error("the join token is used up")]
     TokenUsedUp,
-    /// The change contradicts a rule of the store: a state that goes back, an object that is in
-    /// use, a value over its bound.
+    /// The change violates a rule of the store. For example, it moves a state backwards, affects an
+    /// object that is in use, or exceeds a limit.
     #[error("`{key:?}` can't be changed like this: {reason}")]
     Invalid { key: ObjectKey, reason: String },
 }

@@ -46,7 +46,7 @@ macro_rules! with_object_kinds {
 }
 
 impl ObjectKey {
-    /// The feature level that brought this kind of object.
+    /// Returns the feature level that introduced this kind of object.
     pub const fn feature_level(self) -> u32 {
         match self {
             Self::Condition(kind, _) => kind.feature_level(),

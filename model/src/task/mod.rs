@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// States of a task in the order in which they are passed. The observed state never goes back.
+/// The states of a task, in lifecycle order. The observed state never moves backwards.
 ///
 /// Desired states are only `Ready`, `Running`, `Shutdown` and `Remove`.
 #[derive(
@@ -96,7 +96,7 @@ impl TaskState {
         }
     }
 
-    /// Nothing runs any more, for good.
+    /// Whether the state is final: the task does not run and never will again.
     pub const fn is_terminal(self) -> bool {
         match self {
             Self::New
@@ -131,7 +131,8 @@ pub struct ExitRecord {
     pub at: Timestamp,
     /// Exit code; 128 + n for signal n.
     pub exit_code: i32,
-    /// Why, when more is known than the code: `out of memory`, `unhealthy`, a start error.
+    /// The reason for the exit, if more is known than the exit code: `out of memory`, `unhealthy`,
+    /// or a start error.
     pub reason: String,
     pub cause: ExitCause,
 }
@@ -153,8 +154,8 @@ pub enum ExitCause {
     Interrupted,
 }
 
-/// The [`ExitRecord::reason`] of a container that its node has stopped to save the disk. Managers
-/// read it, so its words must never change.
+/// The [`ExitRecord::reason`] of a container that its node stopped to keep the disk from filling
+/// up. Managers read this text, so it must never change.
 pub const FILLED_DISK: &str =
     "stopped because it was filling the disk of its node, whose last room is kept for data";
 
@@ -194,7 +195,8 @@ pub struct ContainerStatus {
     pub pid: u32,
     /// Exit code of the last run.
     pub exit_code: i32,
-    /// It runs with a volume. Only its node knows of those that the image declares.
+    /// Whether the container runs with a volume. The node reports this because only the node knows
+    /// about volumes that the image declares.
     pub has_volumes: bool,
 }
 
@@ -211,7 +213,8 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// Whether its texts may repeat the error of an operation on a volume, and so hold a password.
+    /// Whether this refusal's texts may include the error from a volume operation, and so may
+    /// contain a password.
     pub fn may_quote(&self) -> bool {
         self.filter == RefusalKind::Volume
     }
@@ -256,7 +259,7 @@ impl From<RefusalKind> for &str {
     }
 }
 
-/// A name is not that of a [`RefusalKind`].
+/// The error for a name that matches no [`RefusalKind`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{name}` is not a placement rule")]
 pub struct UnknownRefusalKind {
@@ -295,7 +298,8 @@ pub struct TaskStatus {
     pub message: String,
     /// The last error; empty if there was none.
     pub err: String,
-    /// In rotation: it runs, and passes its readiness probe or else its health check.
+    /// Whether the task is in load-balancer rotation: it is running and passes its readiness probe
+    /// or, if it has none, its health check.
     pub ready: bool,
     /// How often the node has restarted the task's container.
     pub restarts: u32,
@@ -307,18 +311,18 @@ pub struct TaskStatus {
     pub ports: Vec<PortConfig>,
     /// Why the task has no node. The list is empty once it has one.
     pub refusals: Vec<Refusal>,
-    /// Bytes of images that its node has received while the task was being prepared. Only its
-    /// growth matters: it tells a slow pull from one that is stuck.
+    /// The image bytes that the node has received while preparing the task. Only the increase
+    /// matters: it distinguishes a slow pull from a stuck pull.
     pub pulled_bytes: u64,
-    /// The anonymous volumes that the image of its newest container has put inside its named ones,
-    /// at most [`NESTED_VOLUMES_MAX`].
+    /// The anonymous volumes that the image of the task's newest container declares inside the
+    /// task's named volumes. At most [`NESTED_VOLUMES_MAX`] are listed.
     #[serde(default, with = "Added::<9, 62>")]
     pub nested_volumes: Vec<NestedVolume>,
-    /// Its container runs, and only its [`Task::route_ports`] or [`Task::awaited_ports`] keep it
-    /// from being ready.
+    /// Whether the container is running, and the task is unready only because it does not listen on
+    /// its [`Task::route_ports`] or [`Task::awaited_ports`] yet.
     #[serde(default, with = "Added::<9, 223>")]
     pub awaits_port: bool,
-    /// Those of its [`Task::tcp_targets`] on which its container listens, sorted.
+    /// The ports in [`Task::tcp_targets`] on which the task's container listens, sorted.
     #[serde(default, with = "Added::<11, 102>")]
     pub listening_ports: Vec<u16>,
     /// The anonymous volumes of its newest container. Only a task with [`Lifecycle::Compose`]
@@ -340,8 +344,8 @@ pub struct TaskStatus {
 /// Maximum length of [`TaskStatus::nested_volumes`].
 pub const NESTED_VOLUMES_MAX: usize = 8;
 
-/// An anonymous volume that an image declares inside a named volume. What is written there is not
-/// in the named one.
+/// An anonymous volume that an image declares inside a named volume. Data written under that path
+/// is not stored in the named volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NestedVolume {
     /// The absolute path in the container.
@@ -363,8 +367,8 @@ impl TaskStatus {
     /// The prefix of the error of a task that runs and does not serve. This text must never change.
     pub const UNREADY_BECAUSE: &str = "not ready: ";
 
-    /// Whether the task has neither crashed nor left the rotation. Such a task that is not ready is
-    /// still starting.
+    /// Whether the task has neither crashed nor left the rotation. If this is true and the task is
+    /// not ready, it is still starting.
     pub fn has_had_no_fault(&self) -> bool {
         !self.has_flapped() && !self.exits.iter().any(ExitRecord::is_crash)
     }
@@ -375,8 +379,8 @@ impl TaskStatus {
         !self.ready && self.exits.iter().filter(|exit| exit.is_crash()).count() == EXITS_KEPT_MAX
     }
 
-    /// Whether the container has left the rotation before. If so, its monitor window is over,
-    /// however new the status.
+    /// Whether the container has left the rotation before. If so, its monitor window is over, no
+    /// matter how recent this status is.
     pub fn has_flapped(&self) -> bool {
         self.message == Self::UNREADY || self.message == Self::READY_AGAIN
     }
@@ -395,7 +399,7 @@ pub struct VolumeAttachment {
     /// Whether the volume has existed before. If so, and the node does not find it, the task is
     /// rejected.
     pub must_exist: bool,
-    /// The volume's epoch when the task was assigned, if there has been an earlier one.
+    /// The volume's epoch when the task was assigned. `None` if the volume was in its first epoch.
     #[serde(default, with = "Added::<10, 302>")]
     pub epoch: Option<u64>,
 }
@@ -408,14 +412,15 @@ impl VolumeAttachment {
     }
 }
 
-/// The TCP ports in its container that a new task must listen on.
+/// The container TCP ports that a new task must listen on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AwaitedPorts {
     /// Sorted, and not empty.
     pub ports: Vec<u16>,
     /// If this is false, one of the ports is enough.
     pub needs_all: bool,
-    /// After this time the task is ready without them. `None`: it waits until its update fails.
+    /// The timeout after which the task counts as ready even without these ports. With `None`, the
+    /// task waits until its update fails.
     pub limit_ms: Option<u64>,
 }
 
@@ -444,37 +449,40 @@ pub struct Task {
     pub status: TaskStatus,
     /// The task's named volumes, filled in when it is assigned to a node.
     pub volumes: Vec<VolumeAttachment>,
-    /// The task's addresses in networks across hosts, filled in when it is assigned to a node.
+    /// The task's addresses in multi-host networks, filled in when it is assigned to a node.
     pub endpoints: Vec<Endpoint>,
-    /// How long an update watches the task once it serves. Until that is over, its first bad end is
-    /// a failure of the update: there is no local repair.
+    /// How long an update monitors the task once it is serving. During this window, the task's
+    /// first failure counts as a failure of the update, and the node does not restart the task
+    /// locally.
     pub monitor_ns: Option<u64>,
     /// The task does not start before this time. The restart policy's delay sets it. An orphaned
     /// task has [another use](Self::unexpired_fence) for it.
     pub not_before: Option<Timestamp>,
     /// Whether the task's service is a job. If so, [`Self::spec_version`] identifies the run.
     pub of_job: bool,
-    /// Kind and name of its named generic resources, filled in with the node.
+    /// The kind and name of each of the task's named generic resources, filled in when the task is
+    /// assigned to a node.
     pub named_resources: Vec<(String, String)>,
     /// When the task last made progress towards serving for the first time, by the managers' clock.
     /// Set by the store.
     pub advanced_at: Option<Timestamp>,
-    /// Its service had routes when the task was made, so it needs an address that proxies can
-    /// reach.
+    /// Whether the service had routes when the task was created. If so, the task needs an address
+    /// that proxies can reach.
     pub routed: bool,
     /// Set if the task runs one command for a client, and is no replica of its service.
     #[serde(default, with = "Setting::<9, 321>")]
     pub one_off: Option<OneOff>,
-    /// Each new container of the task is ready only once it takes connections at these TCP ports,
-    /// which are sorted. Unless an update watches the task, one of them is enough.
+    /// Each new container of the task is ready only once it accepts connections on these TCP ports,
+    /// which are sorted. Unless an update is monitoring the task, any one of the ports is enough.
     #[serde(default, with = "Added::<9, 224>")]
     pub route_ports: Vec<u16>,
-    /// The ports that the task must open before it is ready for the first time, because the task
-    /// that it replaces listens on their counterparts.
+    /// The ports that the task must listen on before it first becomes ready, because the task that
+    /// it replaces listens on the corresponding ports.
     #[serde(default, with = "Added::<11, 103>")]
     pub awaited_ports: Option<AwaitedPorts>,
-    /// The name under which its HTTP probes ask if the program refuses `localhost`. It is that of a
-    /// route when the task was made, and `None` for a task without such a probe.
+    /// The host name that the task's HTTP probes send if the program rejects `localhost`. It is
+    /// taken from one of the service's routes when the task is created. `None` for a task without
+    /// an HTTP probe.
     #[serde(default, with = "Added::<10, 106>")]
     pub probe_host: Option<Host>,
     #[serde(default, with = "Added::<10, 103>")]
@@ -486,12 +494,14 @@ pub struct Task {
     /// Set by the store. Read it with [`Self::stack`].
     #[serde(default, with = "Added::<9, 631>")]
     pub stack: crate::RecordedStack,
-    /// Set if the leader waits for the task to prove itself, because it was made during an update
-    /// or for a planned replacement. Its node then reports a [`TaskStatus::proof`].
+    /// Set if the leader waits for the task to stay healthy for a minimum time, because the task
+    /// was created during an update or as a planned replacement. Its node then reports a
+    /// [`TaskStatus::proof`].
     #[serde(default, with = "Added::<11, 2>")]
     pub proof_times: Option<ProofTimes>,
-    /// No node sends the unwanted task new connections, because its own node was down when it was
-    /// asked to stop or was given up. Set by the store, and never cleared.
+    /// Whether connection draining is skipped because the task's node was down when the task was
+    /// asked to stop or was given up. No node sends new connections to such a task. Set by the
+    /// store, and never cleared.
     #[serde(default, with = "Added::<11, 3>")]
     pub skips_draining: bool,
     /// The leader has stopped waiting for the task's node, so a replacement may start. Set by
@@ -506,21 +516,23 @@ impl Task {
         self.stack.name(&self.spec.container.labels)
     }
 
-    /// This running task as its node gets it while the leader holds its stop request back.
+    /// Returns this running task as it is sent to its node during connection draining, while the
+    /// leader delays the stop request.
     #[must_use]
     pub fn as_draining(&self) -> Self {
         Self { desired: TaskState::Ready, ..self.clone() }
     }
 
-    /// Whether this is an assignment from [`Self::as_draining`]: the node lets a running container
-    /// go on, but starts none. No stored task is running while it is only wanted ready, unless the
-    /// store was restored from an older backup. An older node keeps the desired state that it had.
+    /// Whether this is an assignment from [`Self::as_draining`]. For such an assignment, the node
+    /// keeps a running container running, but starts no new container. A stored task is never
+    /// running with the desired state `Ready`, unless the store was restored from an older backup.
+    /// A node of an older version keeps the task's previous desired state.
     pub fn is_draining(&self) -> bool {
         self.desired == TaskState::Ready && self.status.state == TaskState::Running
     }
 
-    /// The name of its container and in `service ps`: `web.3`, `web.<node id>`, or `web.run` for a
-    /// one-off task.
+    /// Returns the name used for the task's container and in `service ps`: `web.3`,
+    /// `web.<node id>`, or `web.run` for a one-off task.
     pub fn name(&self) -> String {
         match (self.slot, self.node_id) {
             _ if self.one_off.is_some() => format!("{}.run", self.service_name),
@@ -542,8 +554,8 @@ impl Task {
         }
     }
 
-    /// Needs an address in a network across hosts: it names some, has routes, or publishes a port
-    /// on every node.
+    /// Whether the task needs an address in a multi-host network: it lists such networks, has
+    /// routes, or publishes a port on every node.
     pub fn needs_network(&self) -> bool {
         !self.spec.networks.is_empty()
             || self.routed
@@ -556,12 +568,13 @@ impl Task {
         ports.filter(|port| port.mode == PublishMode::Ingress && port.protocol == Protocol::Tcp)
     }
 
-    /// The ports in its container that [`Self::ingress_tcp_ports`] lead to.
+    /// Returns the container ports that [`Self::ingress_tcp_ports`] forward to.
     pub fn tcp_targets(&self) -> BTreeSet<u16> {
         self.ingress_tcp_ports().map(|port| port.target).collect()
     }
 
-    /// Its last kill for lack of memory. An older node reports only those that end a container.
+    /// Returns the task's last out-of-memory kill. A node of an older version reports only kills
+    /// that terminate a container.
     pub fn memory_kill(&self) -> Option<MemoryKill> {
         self.status.memory_kill.or_else(|| {
             let exit =
@@ -571,9 +584,9 @@ impl Task {
         })
     }
 
-    /// Set while the task may still run, although it was orphaned by the removal of its node. It is
-    /// the time until the node's fence has expired, counted from when the leader has seen the node
-    /// down or removed. The leader clears it after that time.
+    /// For a task that was orphaned by its node's removal but may still be running, returns how
+    /// long the node's fence takes to expire. The duration counts from when the leader saw the node
+    /// down or removed. The leader clears the value once that time has passed.
     pub fn unexpired_fence(&self) -> Option<Duration> {
         let until = self.not_before.filter(|_| self.status.state == TaskState::Orphaned)?;
         Some(until.since(self.status.at)).filter(|wait| !wait.is_zero())
@@ -585,8 +598,8 @@ impl Task {
         self.of_job && self.spec.restart.condition == RestartCondition::None
     }
 
-    /// Whether the task has used up the one attempt that run number `run` of its job has in its
-    /// slot. Its record must stay, even if the task was stopped.
+    /// Whether the task has used up its slot's only attempt in run number `run` of its job. If so,
+    /// the task's record must be kept, even if the task was stopped.
     pub fn is_spent(&self, run: u64) -> bool {
         self.runs_at_most_once()
             && self.spec_version == run
@@ -594,14 +607,14 @@ impl Task {
             && self.status.state >= TaskState::Assigned
     }
 
-    /// Whether the task runs on when the timeout of a drain has passed, because nothing would start
-    /// its work again.
+    /// Whether the task keeps running after a drain's timeout has passed, because nothing would
+    /// restart its work.
     pub fn outlasts_drain(&self) -> bool {
         self.runs_at_most_once() || self.one_off.is_some()
     }
 
-    /// When a task that serves began to do so, by the managers' clock. For one that has crashed or
-    /// left rotation before, this is the last change of its record.
+    /// Returns when a serving task began to serve, by the managers' clock. For a task that has
+    /// crashed or left rotation before, returns the time of the last change to its record.
     pub fn serving_since(&self) -> Timestamp {
         let is_first_run = self.status.restarts == 0 && self.status.has_had_no_fault();
         self.advanced_at.filter(|_| is_first_run).unwrap_or(self.meta.updated_at)

@@ -1,5 +1,5 @@
-//! One-off tasks, which `svc run` makes: one command with the settings of a service, for as long as
-//! its client stays.
+//! One-off tasks, created by `svc run`. Each runs one command with a service's settings, for as
+//! long as its client stays connected.
 //!
 //! Such a task is no replica. It has the slot of a replica only so that it finds that replica's
 //! volumes. Its node creates the container, and its client starts it. See
@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What a one-off task has beyond its spec.
+/// The settings of a one-off task that are not part of its spec.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct OneOff {
     /// The user accepts that other tasks write its volumes meanwhile.

@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 /// has no priority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
-    /// Work that serves nobody and can be repeated: a build, a backup, a restore test.
+    /// Background work that serves no clients and can be repeated, such as a build, a backup or a
+    /// restore test.
     Chore,
     WithoutData,
-    /// A task that can write to a volume, or to a path of its node that is not of the system.
+    /// A task that can write to a volume, or to a host path that is not a system path.
     WithData,
 }
 
@@ -27,11 +28,11 @@ pub struct MemoryKill {
     pub shortage: Shortage,
 }
 
-/// What was full at a [`MemoryKill`], or when a container could not start a process.
+/// Which limit was reached at a [`MemoryKill`], or when a container could not start a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shortage {
-    /// The container has a limit, and its shim or its node is too old to tell whether that limit or
-    /// the server was full.
+    /// The container has a limit, and its shim or its node is too old to report whether the
+    /// container reached that limit or the whole machine was exhausted.
     Unknown,
     /// The container's own limit.
     Limit,
@@ -39,10 +40,10 @@ pub enum Shortage {
 }
 
 impl Shortage {
-    /// The attribute of an event that has [`Self::as_str`].
+    /// The name of the event attribute whose value is [`Self::as_str`].
     pub const ATTRIBUTE: &str = "shortage";
 
-    /// All that can be said from the container's limit alone. Zero stands for no limit.
+    /// Infers the shortage from the container's limit alone. Zero means no limit.
     pub const fn by_limit(limit_bytes: i64) -> Self {
         if limit_bytes > 0 { Self::Unknown } else { Self::Server }
     }
@@ -56,12 +57,12 @@ impl Shortage {
         }
     }
 
-    /// Reads the word of [`Self::as_str`].
+    /// Parses the output of [`Self::as_str`].
     pub fn parse(word: &str) -> Option<Self> {
         [Self::Unknown, Self::Limit, Self::Server].into_iter().find(|it| it.as_str() == word)
     }
 
-    /// The end of a sentence about the kill, for a user.
+    /// Returns the closing clause of a user-facing message about the kill.
     pub const fn clause(self) -> &'static str {
         match self {
             Self::Unknown => "its limit or its server was full",

@@ -1,5 +1,5 @@
-//! The minimum healthy time: a new task's node watches it serve, and reports for how long it has.
-//! See docs/explanations/task-model.md.
+//! Minimum healthy time: a node monitors each new task, and reports how long the task has been
+//! serving. See docs/explanations/task-model.md.
 
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -9,13 +9,14 @@ use std::time::Duration;
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
 pub enum Proof {
-    /// Not for the minimum healthy time. A task falls back to this if it leaves rotation before its
-    /// monitor window is over.
+    /// The task has not yet served for the minimum healthy time. A task returns to this state if it
+    /// leaves rotation before its monitor window is over.
     #[default]
     None,
-    /// For the minimum healthy time, so it may take over its slot.
+    /// The task has served for the minimum healthy time, so it may take over its slot.
     MinHealthy,
-    /// For the whole monitor window, so its version works. This is final.
+    /// The task has served for the whole monitor window, so its version is considered working. This
+    /// state is final.
     Window,
 }
 
@@ -29,7 +30,7 @@ pub struct ProofTimes {
 }
 
 impl ProofTimes {
-    /// The proof of a task that has served for this long.
+    /// Returns the level that a task reaches by serving for this long.
     pub fn proof_after(self, served: Duration) -> Proof {
         match served.as_nanos() {
             ns if ns >= self.window_ns.into() => Proof::Window,
@@ -38,7 +39,8 @@ impl ProofTimes {
         }
     }
 
-    /// For how long a task must have served to get beyond `proof`. `None` if that is final.
+    /// Returns how long a task must have served to reach the level after `proof`. `None` if `proof`
+    /// is the final level.
     pub fn next_after(self, proof: Proof) -> Option<Duration> {
         match proof {
             Proof::None => Some(Duration::from_nanos(self.min_healthy_ns.min(self.window_ns))),

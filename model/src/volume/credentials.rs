@@ -1,4 +1,4 @@
-//! The content of the secret that opens a repository.
+//! The content of the secret with a backup repository's credentials.
 
 use crate::primitives::redacted::Redacted;
 use serde::{Deserialize, Serialize};
@@ -35,8 +35,8 @@ pub struct Credentials {
     pub ssh_key: Option<Redacted<String>>,
 }
 
-/// A secret holds no credentials. The message is stored and shown, so it tells nothing about the
-/// content.
+/// The error for a secret that contains no valid credentials. The message is stored and displayed,
+/// so it reveals nothing about the secret's content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "it needs a line {PASSWORD}=…, and each line must be NAME=VALUE with one of {}",
@@ -49,7 +49,7 @@ impl Credentials {
     ///
     /// # Errors
     ///
-    /// The content has another form.
+    /// Fails if the content has any other format.
     pub fn parse(content: &[u8]) -> Result<Self, InvalidCredentials> {
         Self::read(content).ok_or(InvalidCredentials)
     }

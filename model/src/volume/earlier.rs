@@ -1,7 +1,7 @@
 //! The backups that a deployment finds under the names of its new volumes.
 //!
-//! As for a restore, the leader reads no repository. It names the lists that it needs, and the
-//! caller has nodes read them and sends the version again.
+//! As with a restore, the leader never reads a repository itself. It replies with the backup lists
+//! that it needs. The caller fetches those lists from nodes, and then resubmits the version.
 
 use super::feed::{BackupQuery, ListedBackup};
 use crate::NodeId;
@@ -9,11 +9,11 @@ use crate::rpc::RpcError;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The answers to [`Lookup`]s, by the name of the volume. [`BackupQuery::opens_within`] says what
-/// the codes of the errors mean.
+/// The results of [`Lookup`]s, keyed by volume name. See [`BackupQuery::opens_within`] for the
+/// meaning of the error codes.
 pub type EarlierLists = BTreeMap<String, Result<Vec<ListedBackup>, RpcError>>;
 
-/// Why the leader has not taken a version.
+/// Why the leader has not accepted a stack version.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Halt {
     Needs(Vec<Lookup>),
@@ -21,7 +21,8 @@ pub enum Halt {
     Choice(Vec<String>),
 }
 
-/// A list that the leader needs. It has credentials, and so is only for a manager's daemon.
+/// A request for a backup list that the leader needs. It contains credentials, so it is sent only
+/// to a manager's daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lookup {
     /// The node that the volume would be on.

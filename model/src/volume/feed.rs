@@ -1,7 +1,7 @@
 //! The stream about volumes between a node and the leader ([`crate::rpc::Method::VolumeFeed`]).
 //!
 //! Both sides send their whole state, at the start and after each change, so a lost message or a
-//! new leader needs no repair. A node works out what to do from the [`Volume`]s alone.
+//! new leader needs no special recovery. A node derives what to do from the [`Volume`]s alone.
 
 pub use crate::storage::listed::ListedBackup;
 
@@ -23,28 +23,29 @@ use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// All volumes that concern a node: it is their primary node, has a copy or former data, or is the
-/// target of an operation.
+/// The leader's instructions for all volumes that concern a node: those for which the node is the
+/// primary, has a copy or former data, or is the target of an operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeOrders {
-    /// The version of the store. A node ignores orders that are older than those that it has.
+    /// The store version. A node ignores a message that is older than the instructions that it
+    /// already has.
     pub version: Version,
     pub volumes: Vec<VolumeOrder>,
 }
 
-/// A volume, with what the node needs for its part.
+/// The instructions for one volume: its record, and whatever else the node needs for its role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeOrder {
     pub volume: Volume,
-    /// The other nodes that the volume names.
+    /// The other nodes that the volume's record refers to.
     pub peers: Vec<Peer>,
-    /// Only for the primary node while a backup or a check is wanted.
+    /// Sent only to the primary node, while a backup or a check is pending.
     pub backup_credentials: Option<Credentials>,
-    /// This backup may create its repository. Of those that are wanted for one location only one
-    /// may, because two runs of `restic init` at once leave a repository with keys that don't open
-    /// it.
+    /// Whether this backup may create its repository. Only one of the pending backups for a
+    /// location may do so, because two concurrent runs of `restic init` leave a repository with
+    /// keys that don't open it.
     pub may_create_repository: bool,
-    /// Only for the target while it stages a backup.
+    /// Sent only to the target of a restore, while it stages the backup.
     pub restore_credentials: Option<Credentials>,
     /// Only for the node that runs the volume's restore test.
     #[serde(default, with = "Added::<9, 44>")]
@@ -53,14 +54,15 @@ pub struct VolumeOrder {
     /// Every node understands a move that sends snapshots instead of files.
     #[serde(default, with = "Added::<9, 83>")]
     pub may_move_snapshots: bool,
-    /// Only for the primary node while a backup is wanted: the other volumes of the group.
+    /// The other volumes in the consistency group. Sent only to the primary node, while a backup is
+    /// pending.
     #[serde(default, with = "Added::<9, 32>")]
     pub backup_group: Vec<GroupMember>,
     /// Only for a standby: for images that it still lacks, the credentials of their registry.
     #[serde(default, with = "Added::<10, 300>")]
     pub registry_auths: Vec<(String, Redacted<String>)>,
-    /// Why no backup may be removed. It is sent only to the primary node, while a backup or a check
-    /// is wanted.
+    /// Why no backup may be removed. Sent only to the primary node, while a backup or a check is
+    /// pending.
     #[serde(default, with = "Added::<10, 314>")]
     pub backup_hold: Option<Hold>,
     /// The node's own [`crate::NodeDescription::moved_at`].
@@ -68,13 +70,13 @@ pub struct VolumeOrder {
     pub moved_at: Option<Timestamp>,
 }
 
-/// Another volume of the group of one that is being backed up.
+/// Another volume in the consistency group of the volume that is being backed up.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupMember {
     pub id: VolumeId,
     pub name: String,
     pub has_backups: bool,
-    /// The same backup is wanted of this volume too, on the same node.
+    /// Whether the same backup is also pending for this volume, on the same node.
     pub takes_part: bool,
 }
 
@@ -85,11 +87,12 @@ pub struct RestoreTestOrder {
     pub id: OperationId,
     /// A shell command.
     pub command: String,
-    /// A task of the service, which shows what the container is like.
+    /// A task of the service, used as the template for the test's container.
     pub task: Task,
     pub registry_auth: Option<Redacted<String>>,
     pub files: TaskFiles,
-    /// The volume itself, and then the others of its group that the task mounts.
+    /// The volume under test, followed by the other volumes in its consistency group that the task
+    /// mounts.
     pub parts: Vec<RestoreTestPart>,
     /// The disk space that the backups of the node's own volumes need for their temporary copies.
     #[serde(rename = "backup_room_bytes")]
@@ -103,7 +106,7 @@ pub struct RestoreTestPart {
     pub volume: String,
     pub repository: Repository,
     pub credentials: Credentials,
-    /// The starts of the ids of its last backups, the newest first.
+    /// Id prefixes of the volume's most recent backups, newest first.
     pub snapshots: Vec<String>,
     /// The size of the volume's newest backup.
     pub size_bytes: u64,
@@ -113,9 +116,9 @@ pub struct RestoreTestPart {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     pub node_id: NodeId,
-    /// The address of its bulk port.
+    /// The address of the peer's bulk transfer port.
     pub addr: SocketAddr,
-    /// The key that it must show.
+    /// The digest of the key that the peer must present.
     pub key: Option<KeyDigest>,
 }
 
@@ -123,28 +126,28 @@ pub struct Peer {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct VolumeReports {
     pub reports: Vec<VolumeReport>,
-    /// All data on its disk that has a generation marker or was retained. `None`: as in the last
-    /// frame that had it.
+    /// All data on the node's disk that has a generation marker or was retained. `None` means
+    /// unchanged since the last frame that included this list.
     #[serde(default, with = "Added::<9, 15>")]
     pub found: Option<Vec<FoundData>>,
 }
 
-/// What a node has done about one of its orders. A node sends a list of these, one for each order.
+/// A node's status report for one volume. A node sends one report for each volume that it has
+/// instructions for.
 ///
-/// The leader believes each field only of the node whose part it is, and only for the volume's
-/// present epoch.
+/// The leader accepts each field only from the node with the matching role, and only for the
+/// volume's current epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeReport {
     pub volume_id: VolumeId,
-    /// The epoch of the order that this answers.
+    /// The epoch of the instructions that this report responds to.
     pub epoch: u64,
     /// From the primary node, once the data of this epoch is in place. This ends
     /// [`super::Step::Activating`].
     pub held: Option<Held>,
-    /// From a node with a standby copy: how long ago the moment of its newest whole copy was,
-    /// rounded up.
+    /// From a node with a standby copy: the age of its newest complete copy, rounded up.
     pub copy_age: Option<Duration>,
-    /// From a node with a standby copy: why it does not advance.
+    /// From a node with a standby copy: why the copy is not being updated.
     pub copy_problem: Option<String>,
     /// From the target of an operation. A primary node that sends the data may report
     /// [`Progress::Failed`] too.
@@ -156,7 +159,7 @@ pub struct VolumeReport {
     /// at most.
     #[serde(default, with = "Added::<9, 8>")]
     pub copy_snapshots: Vec<u128>,
-    /// From the node that runs a restore test, once it has removed the spare volumes again.
+    /// From the node that runs a restore test, once it has removed the temporary volumes.
     #[serde(default, with = "Added::<9, 45>")]
     #[serde(rename = "rehearsal")]
     pub restore_test: Option<(OperationId, RestoreTestOutcome)>,
@@ -164,7 +167,8 @@ pub struct VolumeReport {
     /// free space.
     #[serde(default, with = "Added::<9, 82>")]
     pub shortage: Option<Shortage>,
-    /// From a node with a standby copy: the epoch in which it was made. 0.1.0 does not record that.
+    /// From a node with a standby copy: the epoch in which the copy was made. Version 0.1.0 does
+    /// not record this.
     #[serde(default, with = "Added::<9, 484>")]
     pub copy_epoch: Option<u64>,
     /// From a node with a standby copy: the first of the paths in the volume's `status.binds` that
@@ -174,16 +178,17 @@ pub struct VolumeReport {
     /// From a node with a standby copy: a part of it can't be read.
     #[serde(default, with = "Added::<9, 938>")]
     pub is_copy_damaged: bool,
-    /// From a node with a standby copy: the serial of the transfer that has brought it. From a
-    /// primary node that was reverted to a snapshot: that of its last transfer to the standby with
-    /// the newer copy.
+    /// From a node with a standby copy: the serial of the transfer that delivered the copy. From a
+    /// primary node that was reverted to a snapshot: the serial of its last transfer to the standby
+    /// that has the newer copy.
     #[serde(default, with = "Added::<10, 292>")]
     pub copy_serial: Option<Serial>,
-    /// From the primary node: a standby that has had a transfer of which the primary node's disk
-    /// knows nothing.
+    /// From the primary node: a standby that has received a transfer that is not recorded on the
+    /// primary node's disk.
     #[serde(default, with = "Added::<10, 293>")]
     pub newer_copy: Option<NodeId>,
-    /// From a node with a standby copy: those of the volume's `status.images` that it has.
+    /// From a node with a standby copy: the entries of the volume's `status.images` that the node
+    /// has.
     #[serde(default, with = "Added::<10, 299>")]
     pub images: Vec<String>,
     /// From a node with a standby copy: why it has failed to get one of the volume's
@@ -197,47 +202,48 @@ pub struct VolumeReport {
 pub struct Held {
     pub layout: Layout,
     pub size_bytes: Option<u64>,
-    /// The order asks for failover, and every running container that mounts the volume has a
-    /// fencing deadline.
+    /// Whether failover is enabled in the node's instructions, and every running container that
+    /// mounts the volume has a fencing deadline.
     pub is_fenced: bool,
-    /// The end of the backup that is wanted, or why it failed.
+    /// The result of the pending backup, or why it failed.
     pub backup: Option<(OperationId, Result<MadeBackup, ReportedError>)>,
     /// Why the primary node can't send to a copy's node.
     pub copy_problems: Vec<(NodeId, String)>,
     /// Why the last snapshots for the copies of the volume's group were not taken at one instant.
     #[serde(default, with = "Added::<9, 9>")]
     pub freeze_problem: Option<String>,
-    /// The end of the check of the repository that is wanted, or why it has no result.
+    /// The result of the pending repository check, or why it produced no result.
     #[serde(default, with = "Added::<9, 30>")]
     pub check: Option<(OperationId, Result<CheckOutcome, ReportedError>)>,
-    /// It is a preview's volume, and the node has found the data under its name, without the
-    /// preview's label.
+    /// Whether this is a preview's volume, and the node found existing data with the volume's name
+    /// but without the preview's label.
     #[serde(default, with = "Added::<9, 821>")]
     pub is_foreign: bool,
     #[serde(default, with = "Added::<10, 361>")]
     pub listening: Listening,
 }
 
-/// Whether the tasks that write a volume take connections. The images of databases open their port
-/// only after they have set their files up. A primary node looks while a first backup waits for
-/// that.
+/// Whether the tasks that write a volume accept connections. Database images open their port only
+/// after they have initialized their files. The primary node checks this while a first backup is
+/// waiting for that initialization.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 pub enum Listening {
-    /// Nothing says that any of the tasks that write the volume should take connections.
+    /// Nothing indicates that any task that writes the volume is expected to accept connections.
     #[default]
     Unknown,
-    /// No task that writes the volume takes connections, although one exposes a port.
+    /// No task that writes the volume accepts connections yet, although at least one exposes a
+    /// port.
     NotYet,
     Yes,
 }
 
-/// How far the target of an operation is.
+/// The progress of an operation on its target node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
-    /// The data is staged and synced. From a primary node it still lacks the final incremental
-    /// transfer.
+    /// The data is staged and synced. If the source is the primary node, the final incremental
+    /// transfer is still outstanding.
     Staged,
-    /// The last difference has arrived, is verified, and is synced.
+    /// The final incremental transfer has arrived, and is verified and synced.
     Finished,
     /// No retry helps.
     Failed(String),
@@ -251,8 +257,8 @@ pub struct BackupQuery {
     pub credentials: Credentials,
     /// The name of a volume. `None`: all volumes.
     pub volume: Option<String>,
-    /// The node first gives the repository this long to open. The code of an error is then
-    /// `NotFound` if there is no repository, and `Unavailable` if it does not answer.
+    /// If set, the node first tries to open the repository with this timeout. The error code is
+    /// then `NotFound` if the repository does not exist, and `Unavailable` if it does not respond.
     #[serde(default, with = "Added::<10, 362>")]
     pub opens_within: Option<std::time::Duration>,
 }

@@ -28,8 +28,8 @@ use std::time::Duration;
 /// Maximum length of [`Volume::used_by`].
 pub const USED_BY_MAX: usize = 64;
 
-/// The numbered place of a replica of a service; for a global service the slot is 0 and the node
-/// decides.
+/// Identifies a replica's slot in a service. For a global service, the slot number is 0 and the
+/// node identifies the replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SlotKey {
     pub service_id: ServiceId,
@@ -45,8 +45,8 @@ pub struct SlotName {
     pub slot: u64,
 }
 
-/// A named volume. Several nodes may each have their own of one name, as those of a global service
-/// do.
+/// A named volume. Several nodes may each have a separate volume with the same name, as with a
+/// global service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
     pub id: VolumeId,
@@ -66,14 +66,15 @@ pub struct Volume {
     pub shared: bool,
     /// Slots that run only where this volume is.
     pub bound_slots: BTreeSet<SlotKey>,
-    /// The node has reported that the directory exists. From then on a task that finds it missing
-    /// is rejected: it never gets a silently empty one.
+    /// Whether the node has reported that the volume's directory exists. From then on, a task that
+    /// finds the directory missing is rejected, instead of silently getting an empty one.
     pub materialized: bool,
     /// The slots that have used it, including those of removed services; the oldest first.
     pub used_by: Vec<SlotName>,
     pub policy: VolumePolicy,
-    /// What its services last declared in [`crate::ServiceSpec::volumes`]. A declaration is applied
-    /// when it changes, so that it does not undo the user's commands.
+    /// The policy that the volume's services last declared in [`crate::ServiceSpec::volumes`]. A
+    /// declaration is applied only when it changes, so that it does not undo settings made with the
+    /// user's commands.
     pub declared: VolumePolicy,
     pub status: VolumeStatus,
     /// Set by the store. Read it with [`Self::stack`].
@@ -122,7 +123,7 @@ impl Volume {
         self.stack.name(&self.labels)
     }
 
-    /// The volume that a task's mount makes on a node with these plugins.
+    /// Returns the volume that a task's mount creates on a node with these plugins.
     pub fn for_task(
         id: VolumeId,
         name: &str,
@@ -141,8 +142,8 @@ impl Volume {
         volume
     }
 
-    /// Those of the `services` that use the volume now: first the bound slots, as in `db.1`, and
-    /// then the services that bind no slot to it.
+    /// Returns the volume's current users among `services`: first the bound slots, such as `db.1`,
+    /// and then the services that use the volume without a bound slot.
     pub fn users<'a>(&self, services: impl IntoIterator<Item = &'a Service>) -> Vec<String> {
         // A name with placeholders is matched by the text before the first of them.
         let is_named = |name: &str| match name.split_once("{{") {
@@ -170,8 +171,8 @@ impl Volume {
         slots
     }
 
-    /// Whether the data is on storage that all nodes reach. This object then stands for one node's
-    /// way to it, and binds no slot.
+    /// Whether the data is on storage that all nodes can reach. If so, this object represents one
+    /// node's access to that storage, and binds no slot.
     pub fn is_shared(&self) -> bool {
         self.shared
     }
@@ -184,7 +185,8 @@ impl Volume {
             && !self.options.contains_key("device")
     }
 
-    /// Whether an operation or a doubt keeps all new tasks from the volume.
+    /// Whether new tasks are blocked from the volume, because of an operation or because its record
+    /// is not trusted.
     pub fn is_closed(&self) -> bool {
         let closes = |operation: &Operation| {
             operation.step > Step::Staging || operation.is_holder_off || !self.materialized
@@ -194,8 +196,8 @@ impl Volume {
             || self.status.operation.as_ref().is_some_and(closes)
     }
 
-    /// Whether its tasks are left as they are, because its data is conflicting. The operator's
-    /// operation ends that once it has to stop them.
+    /// Whether the volume's tasks are neither started nor stopped, because its data is conflicting.
+    /// This ends when an operation started by the operator has to stop the tasks.
     pub fn stands_still(&self) -> bool {
         let is_stopping = self
             .status
@@ -214,7 +216,7 @@ impl Volume {
         }
     }
 
-    /// The epoch that the switch of its operation starts.
+    /// Returns the epoch that will begin when the current operation switches to the new data.
     pub fn next_epoch(&self) -> u64 {
         let named = self.status.operation.as_ref().and_then(|operation| operation.next_epoch);
         named.unwrap_or(0).max(self.epoch.saturating_add(1))
@@ -229,8 +231,8 @@ impl Volume {
         copies.chain(former).chain(target).chain(self.status.restore_tests.node_id()).collect()
     }
 
-    /// The backups that the cluster knows it to have made. That includes a last one from before
-    /// histories were kept.
+    /// Returns the volume's backups that the cluster knows of. This includes the last backup even
+    /// if it predates backup histories.
     pub fn backup_history(&self) -> history::BackupHistory {
         let mut history = self.status.history.clone();
         if let Some(last) = &self.status.backups.last_success {
@@ -251,8 +253,8 @@ impl Volume {
         self.status.copies.iter().filter_map(|copy| Some((copy.node_id, copy.as_of?)))
     }
 
-    /// Orders the whole copies for a failover. The greatest is the best: any sound copy beats a
-    /// damaged one, and then the newer wins.
+    /// Returns the sort key of a node's complete copy for a failover. Greater is better: an
+    /// undamaged copy beats a damaged copy, and then the newer copy wins.
     pub fn copy_rank(&self, node_id: NodeId) -> Option<(bool, Timestamp)> {
         let is_sound = !self.status.damaged_copies.contains(&node_id);
         Some((is_sound, self.whole_copy_on(node_id)?.as_of?))
@@ -263,14 +265,14 @@ impl Volume {
         self.status.copies.iter().find(|copy| copy.node_id == node_id && copy.as_of.is_some())
     }
 
-    /// The oldest that a copy may be for the leader to fail over automatically. `None`: it never
-    /// does.
+    /// Returns the maximum age of a copy for automatic failover. `None` if automatic failover is
+    /// disabled.
     pub fn failover_within(&self) -> Option<Duration> {
         self.policy.copies.as_ref()?.failover_within
     }
 
-    /// Whether an operation has given the volume its data, or is to. The user then knows it as more
-    /// than a task's directory.
+    /// Whether an operation has supplied the volume's data, or is about to. If so, the user
+    /// deliberately manages the volume, and it is more than a directory created for a task.
     pub fn is_made_on_purpose(&self) -> bool {
         self.epoch > 1 || self.status.awaits_data
     }
@@ -303,20 +305,21 @@ impl Volume {
     }
 }
 
-/// The volumes of which a slot must use one, with the reason. `None`: the slot may get a new, empty
-/// volume.
+/// Returns the existing volumes that a slot must choose from, with the reason. `None` if the slot
+/// may get a new, empty volume.
 ///
-/// `volumes` are all volumes of one name in the cluster, and `service` is the name of the slot's
-/// service. The slot must not be bound to any of them. See docs/explanations/task-model.md,
-/// "Volumes".
+/// `volumes` are all volumes in the cluster that have the same name, and `service` is the name of
+/// the slot's service. The slot must not be bound to any of them. See
+/// docs/explanations/task-model.md, "Volumes".
 pub fn claimed<'a>(
     volumes: impl Iterator<Item = &'a Volume> + Clone,
     slot: SlotKey,
     service: &str,
 ) -> Option<(Claim, Vec<&'a Volume>)> {
     let best = volumes.clone().filter_map(|volume| volume.claim_of(slot, service)).min()?;
-    // A global service has a volume on every node. Waiting for each of them would keep a service
-    // from growing, so once the service is bound to one, its further slots may get new volumes.
+    // A global service has a volume on every node. Requiring a slot to use one of those volumes
+    // would keep a service from scaling up. So once the service is bound to one of them, its other
+    // slots may get new volumes.
     if best == Claim::SameName && volumes.clone().any(|volume| volume.is_bound_to(slot.service_id))
     {
         return None;

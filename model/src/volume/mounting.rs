@@ -7,9 +7,9 @@ use crate::{Service, Task, TaskSpec};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// What `declarations`, the [`crate::ServiceSpec::volumes`] of some version of `service`, say about
-/// the volume that `task` mounts by `name`. The task's name has its placeholders filled in, and the
-/// service's has not.
+/// Returns the policy that `declarations` specify for the volume that `task` mounts as `name`.
+/// `declarations` are the [`crate::ServiceSpec::volumes`] of some version of `service`.
+/// Placeholders in volume names are expanded in the task, but not in the service.
 pub fn declaration<'a>(
     declarations: &'a BTreeMap<String, VolumePolicy>,
     service: &Service,
@@ -46,14 +46,14 @@ impl TaskSpec {
         })
     }
 
-    /// Whether that is one of its [`Self::written_paths`], however it is spelled.
+    /// Whether `path` is one of the [`Self::written_paths`], however it is spelled.
     pub fn writes_path(&self, path: &str) -> bool {
         self.written_paths().any(|own| Path::new(own) == Path::new(path))
     }
 
-    /// The named volume of which an image's `VOLUME` at `path` would cover a part, and the place of
-    /// that part in the volume. A mount of the spec at that very path replaces the image's volume,
-    /// so there is none then.
+    /// Returns the named volume that an image's `VOLUME` at `path` would partly hide, and the
+    /// hidden path within that volume. Returns `None` if the spec has a mount at exactly `path`,
+    /// because that mount replaces the image's volume.
     pub fn volume_around(&self, path: &str) -> Option<(&str, PathBuf)> {
         let above =
             self.container.mounts.iter().filter_map(|mount| {

@@ -39,11 +39,12 @@ pub enum PlaceError {
 }
 
 impl<'a> RepositoryLocation<'a> {
-    /// Reads a location as restic writes it.
+    /// Parses a location in restic's syntax.
     ///
     /// # Errors
     ///
-    /// Says what is expected. It does not quote the location, which may hold a password by mistake.
+    /// The error describes the expected format. It does not include the location, which may contain
+    /// a password by mistake.
     pub fn parse(location: &'a str) -> Result<Self, PlaceError> {
         if location.len() > LOCATION_BYTES_MAX || location.contains(char::is_control) {
             Err(PlaceError::Text)
@@ -59,8 +60,8 @@ impl<'a> RepositoryLocation<'a> {
             }
         } else if let Some(url) = location.strip_prefix("rest:") {
             let rest = url.strip_prefix("https://").or(url.strip_prefix("http://"));
-            // Only plain URLs are accepted, because restic quotes a URL that it can't parse, and by
-            // then the login is a part of it.
+            // Only plain URLs are accepted. If restic can't parse a URL, it prints the URL in its
+            // error, and by then the URL includes the login credentials.
             let is_plain = |rest: &str| {
                 let server = rest.split('/').next().unwrap_or(rest);
                 let port = server.rsplit_once(':').map(|(_, port)| port);
@@ -98,7 +99,7 @@ impl<'a> RepositoryLocation<'a> {
     }
 }
 
-/// Whether two locations name one repository, as far as their texts tell.
+/// Whether two locations refer to the same repository, comparing only their text.
 pub fn is_same_place(one: &str, other: &str) -> bool {
     let parts = |location| {
         let url = ["s3:", "rest:"].iter().find_map(|kind| str::strip_prefix(location, kind));

@@ -12,8 +12,8 @@ pub struct MissingProgram {
     pub package: &'static str,
 }
 
-/// The Debian package that the node lacks to open the repository at `location`. A node that reports
-/// no programs, as those of 0.1.0 do, is not known to lack any.
+/// Returns the Debian package that the node would need to install to open the repository at
+/// `location`. Returns `None` for a node that does not report its programs, such as a 0.1.0 node.
 pub fn lacking_package(node: &Node, location: &str) -> Option<&'static str> {
     let programs = node.description.as_ref()?.volumes.programs?;
     if !programs.has_restic {
@@ -27,7 +27,7 @@ pub fn lacking_package(node: &Node, location: &str) -> Option<&'static str> {
 /// Checks that the node is not known to lack a program for the repository at `location`.
 ///
 /// # Errors
-/// Names the node and the package, for the user.
+/// The error tells the user which node lacks which package.
 pub fn check_programs(node: &Node, location: &str) -> Result<(), MissingProgram> {
     let Some(package) = lacking_package(node, location) else { return Ok(()) };
     Err(MissingProgram { node: node.display_name(), package })

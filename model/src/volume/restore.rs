@@ -1,8 +1,8 @@
 //! The parts of [`crate::control::request::RestoreVolumes`], and the reading of one file of a
 //! backup.
 //!
-//! The leader reads no repository. It names the lists that it needs, and the caller has a node read
-//! them and asks again.
+//! The leader never reads a repository itself. It replies with the backup lists that it needs. The
+//! caller fetches those lists from a node, and then repeats the request.
 
 use super::credentials::Credentials;
 use crate::rpc::RpcError;
@@ -31,7 +31,8 @@ pub enum Goal {
     Only(NamedVolume),
     /// A backup of one volume, into another.
     Into { source: NamedVolume, target: NamedVolume },
-    /// Nothing: the caller only wants to know which backup of the volume a restore would take.
+    /// Restore nothing. The caller only wants to know which backup of the volume a restore would
+    /// use.
     Choice(NamedVolume),
     /// Each volume of the repository that the cluster lacks, or whose data is lost.
     All,
@@ -44,9 +45,9 @@ pub enum Pick {
     Undisputed,
     /// The last backup that the cluster knows, even if the repository has newer ones.
     Known,
-    /// The newest with the volume's id that is not from the future.
+    /// The newest backup that has the volume's id and no timestamp in the future.
     Newest,
-    /// The one whose id begins with this.
+    /// The backup whose snapshot id has this prefix.
     Snapshot(String),
 }
 
@@ -68,7 +69,7 @@ pub struct BackupList {
 /// The leader's answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestoreAnswer {
-    /// Nothing was begun. The caller asks again, with these lists too.
+    /// No restore was started. The caller must repeat the request with these backup lists added.
     Needs {
         lists: Vec<ListKey>,
         /// The leader's time.
@@ -105,8 +106,8 @@ pub enum Decision {
     },
 }
 
-/// Asks a node for one file of a backup ([`crate::rpc::Method::ReadBackup`]). The answer is a row
-/// of `Result<FilePart, RpcError>`.
+/// Asks a node for one file of a backup ([`crate::rpc::Method::ReadBackup`]). The response is a
+/// stream of `Result<FilePart, RpcError>`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileQuery {
     pub repository: Repository,

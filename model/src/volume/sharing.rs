@@ -7,8 +7,8 @@ use crate::storage::support::VolumePlugin;
 
 /// The label that marks a volume as shared. Its value is one of [`LABEL_VALUES`].
 pub const LABEL: &str = "shoal.shared";
-/// The values that `LABEL` may have. With `true`, the number of replicas says whether there is one
-/// writer.
+/// The valid values of `LABEL`. With `true`, the service's replica count determines whether the
+/// volume is limited to one writer.
 pub const LABEL_VALUES: [&str; 3] = ["true", ONE_WRITER, MANY_WRITERS];
 
 const ONE_WRITER: &str = "one-writer";
@@ -46,8 +46,8 @@ impl Mount {
         !name.is_empty() && (is_global || is_declared(options, labels))
     }
 
-    /// Whether a task writes to the mount's volume and must be the only one to do so, supposing
-    /// that it is shared. `is_alone`: its service has at most one replica.
+    /// Whether a task writes to the mount's volume and must be its only writer, assuming that the
+    /// volume is shared. `is_alone` is true if the task's service has at most one replica.
     pub fn has_one_writer(&self, is_alone: bool) -> bool {
         let MountKind::Volume { name, labels, .. } = &self.kind else { return false };
         !self.read_only
@@ -68,8 +68,8 @@ impl ServiceSpec {
         policy.is_some_and(|policy| policy.off.contains(&super::Protection::OneWriter))
     }
 
-    /// [`Self::effective_on_partition`] on a node with these plugins, whose scope may make a volume
-    /// shared.
+    /// Returns [`Self::effective_on_partition`] for a node with these plugins. The plugins matter
+    /// because a plugin's scope can make a volume shared.
     pub fn on_partition_with(&self, plugins: &[VolumePlugin]) -> OnPartition {
         let is_fenced = self.one_writer_mounts().any(|mount| mount.is_shared(plugins))
             || self.writes_shared_path_alone();

@@ -1,4 +1,4 @@
-//! Starting and steering the agent.
+//! Starts the agent, and provides the handle that controls it.
 
 pub use crate::presence::SessionState;
 
@@ -31,11 +31,11 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-/// How many containers are created or started at a time. More only slow each other down, and
-/// heartbeats need a CPU.
+/// The maximum number of containers that are created or started concurrently. More would only slow
+/// each other down, and take CPU time that heartbeats need.
 pub const STARTS_MAX: usize = 8;
 
-/// Announcements that may wait for a session.
+/// The maximum number of announcements that are queued while waiting for a session.
 const ANNOUNCEMENTS_MAX: usize = 4;
 
 /// How long an announcement may take: there may be no manager to receive it.
@@ -44,8 +44,9 @@ const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a node that is being drained is checked for remaining tasks.
 const EMPTIED_POLL_PERIOD: Duration = Duration::from_millis(50);
 
-/// How long a shutdown waits until the other nodes send no new connections to this one's tasks. It
-/// is longer than the lease for which the managers wait for a node that has just died.
+/// How long a shutdown waits for the other nodes to stop sending new connections to this node's
+/// tasks. The managers may have to wait for the lease of a node that has just died, so this timeout
+/// is longer than that lease.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a shutdown waits for the managers to store the last statuses.
@@ -58,13 +59,13 @@ const SETTLED_POLL_PERIOD: Duration = Duration::from_millis(10);
 /// The agent's settings and dependencies.
 pub struct AgentOptions {
     pub connector: Arc<dyn Connector>,
-    /// Managers to try before any is known from disk: those that the join named, or this node
-    /// itself.
+    /// The managers to try if none is saved on disk: those specified when the node joined, or this
+    /// node itself.
     pub seeds: Vec<ManagerPeer>,
     /// Where assignments are kept.
     pub disk: Arc<dyn AgentDisk>,
     pub runtime: Arc<dyn TaskRuntime>,
-    /// The node's part in networks across hosts; `None`: it has none.
+    /// The node's multi-host networking, or `None` if it has none.
     pub network: Option<AgentNetwork>,
     pub clock: Arc<dyn AgentClock>,
     /// Seeds the jitter.
@@ -198,8 +199,9 @@ impl AgentHandle {
                 == Ok(true)
     }
 
-    /// Reports the end of this node's tasks, whose containers `stop` ends, and says good-bye. No
-    /// task starts here afterwards. [`Self::shutdown`] must follow.
+    /// Stops this node's containers with `stop`, reports that their tasks have ended, and sends the
+    /// managers a good-bye message. No task starts here afterwards. The caller must then call
+    /// [`Self::shutdown`].
     pub async fn sign_off(&self, stop: BoxFuture<'_, ()>) {
         self.tasks.abandon();
         tokio::select! {
@@ -215,11 +217,12 @@ impl AgentHandle {
         }
     }
 
-    /// Tells the managers that the machine shuts down, takes the tasks out of rotation, and then
-    /// lets `stop` end their containers. Managers that don't answer cost four seconds at most.
-    /// [`Self::shutdown`] must follow.
+    /// Tells the managers that the machine is shutting down, takes the tasks out of rotation, and
+    /// then stops their containers with `stop`. Unresponsive managers delay this by four seconds at
+    /// most. The caller must then call [`Self::shutdown`].
     ///
-    /// There is no good-bye: the managers find the node down, like any other machine that is off.
+    /// No good-bye message is sent. The managers detect that the node is down, as for any machine
+    /// that is off.
     pub fn stop_with_machine<'a>(&'a self, stop: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
         let drain = async {
             self.reports_settled().await;
@@ -250,10 +253,11 @@ impl AgentHandle {
         })
     }
 
-    /// Lets a fenced task move as soon as it has exited, without waiting for slower containers.
+    /// Reports each exit immediately, so that a fenced task can be rescheduled without waiting for
+    /// slower containers.
     async fn keep_reporting_exits(&self) -> Infallible {
-        // A container that has not run yet counts as one that may run, because its start may be
-        // under way.
+        // A container that has not run yet is treated as possibly running, because it may be
+        // starting right now.
         let may_run = |phase: &ContainerPhase| !matches!(phase, ContainerPhase::Exited(_));
         loop {
             tokio::time::sleep(EXITS_POLL_PERIOD).await;
@@ -293,8 +297,8 @@ impl AgentHandle {
         }
     }
 
-    /// Sends this node's description to the managers. Root certificates, bulk port, disk, memory
-    /// and btrfs have their own methods.
+    /// Sends this node's description to the managers. Root certificates, the bulk port, disk,
+    /// memory and btrfs support are updated through separate methods.
     pub fn describe(&self, description: NodeDescription) {
         self.description.send_modify(|old| {
             *old = NodeDescription {
@@ -347,7 +351,7 @@ impl AgentHandle {
         });
     }
 
-    /// Tells the managers which moves from Docker are unfinished on this node.
+    /// Tells the managers which projects have an unfinished migration from Docker on this node.
     pub fn describe_moves(&self, projects: &[String]) {
         self.description.send_if_modified(|old| {
             std::mem::replace(&mut old.unfinished_moves, projects.to_vec()) != projects
@@ -378,7 +382,7 @@ impl AgentHandle {
         self.renewal.notified().await;
     }
 
-    /// Waits until a leader has said that another machine is this node.
+    /// Waits until a leader reports that another machine uses this node's identity.
     pub async fn refused_as_clone(&self) {
         self.cloned.cancelled().await;
     }
@@ -393,7 +397,8 @@ impl AgentHandle {
         self.state.clone()
     }
 
-    /// The leader that this node has its session with, now and after each change.
+    /// Returns a stream that yields the leader of this node's current session, and then each new
+    /// leader.
     pub fn leaders(&self) -> Leaders {
         crate::presence::leaders(self.session_state())
     }
@@ -409,7 +414,7 @@ impl AgentHandle {
         Box::pin(async move { drop(list.changed().await) })
     }
 
-    /// Replaces the list of managers with one that the user has vouched for.
+    /// Replaces the list of managers with a list that the user has confirmed as trusted.
     pub fn trust_managers(&self, managers: Vec<ManagerPeer>) {
         self.tasks.managers().replace(managers, shoal_model::Version::default());
     }

@@ -1,7 +1,7 @@
-//! Passes the anonymous volumes of a slot from one container to the next, and finds those that hold
-//! data.
+//! Passes a slot's anonymous volumes from one container to the next, and detects which of them
+//! contain data.
 //!
-//! The engine removes such a volume with the last container that has it.
+//! The engine removes an anonymous volume when the last container that uses it is removed.
 
 use shoal_engine::info::MountPoint;
 use shoal_engine::{ContainerInfo, EngineError, EngineHandle, ListFilter};
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
-/// How many entries of a volume one search for data looks at.
+/// The maximum number of directory entries examined when checking a volume for data.
 const ENTRIES_MAX: usize = 2_000;
 
 /// The container's anonymous volumes for the task's status, before any search for data.
@@ -24,8 +24,8 @@ pub(crate) fn of(info: &ContainerInfo) -> Vec<AnonymousVolume> {
     points(info).take(ANONYMOUS_VOLUMES_MAX).map(describe).collect()
 }
 
-/// The names of the volumes that the task's next container takes over, by their targets. It never
-/// gets one that a running container has.
+/// Returns the names of the volumes that the task's next container inherits, keyed by mount target.
+/// A volume that a running container uses is never inherited.
 pub(crate) async fn kept(
     engine: &EngineHandle,
     task: &Task,
@@ -52,7 +52,8 @@ pub(crate) async fn kept(
     Ok(free.map(|point| (point.target.clone(), point.name.clone())).collect())
 }
 
-/// The volumes of a slot's earlier containers in whose place the newest has another mount.
+/// Returns the anonymous volumes of a slot's earlier containers whose target path is covered by a
+/// non-anonymous mount in the newest container.
 fn covered(mut of_slot: Vec<&ContainerInfo>) -> Vec<&MountPoint> {
     of_slot.sort_by_key(|info| std::cmp::Reverse(info.created));
     let newest = of_slot.first().into_iter().flat_map(|info| info.mounts.iter());
@@ -70,8 +71,8 @@ fn is_of_slot(info: &ContainerInfo, task: &Task) -> bool {
         && label("com.docker.swarm.service.id") == Some(&task.service_id.to_string())
 }
 
-/// Whether a program has written a file to the volume. The files that came from the image have kept
-/// their times, and so are older than the volume.
+/// Whether a program has written a file to the volume. Files copied from the image keep their
+/// original timestamps, so they are recognizable as older than the volume.
 pub(crate) async fn has_data(engine: &EngineHandle, name: &str) -> bool {
     let Ok(volume) = engine.volume_inspect(name).await else { return false };
     let search = move || has_file_since(volume.mountpoint, volume.created);

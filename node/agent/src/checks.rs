@@ -1,7 +1,7 @@
 //! One probe of a container. Connections are made from the container's network namespace, and only
 //! to itself.
 //!
-//! The container's answers are hostile: they are read up to a bound, and a redirect is never
+//! The container's responses are untrusted: their size is limited, and redirects are never
 //! followed.
 
 mod http1;
@@ -16,7 +16,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Most bytes of a gRPC answer's headers, and of what is read before a connection is closed.
+/// The maximum size in bytes of a gRPC response's headers. It also limits how much is read before a
+/// connection is closed.
 const ANSWER_BYTES_MAX: u32 = 16 << 10;
 /// The most characters of a container's output that are quoted in a reason.
 const QUOTE_CHARS_MAX: usize = 200;
@@ -24,12 +25,12 @@ const QUOTE_CHARS_MAX: usize = 200;
 /// for that.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(1);
 const USER_AGENT: &str = "shoal-probe";
-/// How servers answer a name that they don't know. Django uses 400 and Rails 403, and RFC 9110
-/// defines 421 for it.
+/// The statuses with which servers reject an unknown host name. Django uses 400, Rails uses 403,
+/// and RFC 9110 defines 421 for this case.
 const UNKNOWN_NAME_STATUSES: [u16; 3] = [400, 403, 421];
 
-/// Runs one probe. A failure while the container was frozen for a backup says nothing about the
-/// program, so it does not count as one.
+/// Runs one probe. If it fails while the container is frozen for a backup, the failure is not
+/// counted, because it says nothing about the program.
 pub(crate) async fn run(
     engine: &EngineHandle,
     container: &str,
@@ -76,7 +77,8 @@ async fn attempt(
     let outcome = match check {
         Check::Http { path, host, .. } => {
             let site = match host {
-                // Without the second header, a program may redirect to HTTPS and check nothing.
+                // Without `X-Forwarded-Proto`, a program may just redirect to HTTPS, and the probe
+                // would check nothing.
                 Some(host) => format!("Host: {host}\r\nX-Forwarded-Proto: https"),
                 None => format!("Host: localhost:{port}"),
             };
@@ -106,8 +108,8 @@ fn of_http(failure: &http1::Failure) -> Finding {
     }
 }
 
-/// Closing a socket with unread bytes sends a reset, which servers log as an error. So the server
-/// closes last.
+/// Closing a socket with unread bytes sends a TCP reset, which servers log as an error. So read
+/// until the server has closed its side.
 async fn close(mut stream: TcpStream) -> std::io::Result<u64> {
     stream.shutdown().await?;
     tokio::io::copy(&mut stream.take(ANSWER_BYTES_MAX.into()), &mut tokio::io::sink()).await
@@ -186,7 +188,7 @@ async fn grpc(stream: &mut TcpStream, port: u16, service: &str) -> Result<(), Gr
 
 fn of_grpc(trailers: &http::HeaderMap, answer: &[u8]) -> Result<(), GrpcError> {
     let status = trailers.get("grpc-status").and_then(|status| status.to_str().ok()?.parse().ok());
-    // After the prefix, field 1 is the state.
+    // After the 5-byte message prefix, field 1 is the serving status.
     match (status, answer.get(5..7)) {
         (Some(0_u32), Some([0x08, 1])) => Ok(()),
         (Some(0), _) => Err(GrpcError::NotServing),

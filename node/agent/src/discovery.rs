@@ -1,7 +1,7 @@
 //! What a proxy such as Traefik learns about a task's container from Docker's API.
 //!
-//! Unless labels tell it more, such a proxy takes any of the container's addresses, and the lowest
-//! of its exposed ports. Files that were written for Compose rely on that.
+//! Unless labels configure it otherwise, such a proxy connects to any of the container's addresses,
+//! on the lowest exposed port. Files written for Compose rely on this behavior.
 
 use shoal_engine::ContainerPort;
 use shoal_model::spec::lifecycle::Lifecycle;
@@ -25,8 +25,8 @@ pub(crate) fn exposed_ports(task: &Task) -> BTreeSet<ContainerPort> {
         .collect()
 }
 
-/// The ingress network, which is the only one that a task is in without naming it. No container
-/// can reach the task there.
+/// Returns the ingress network, which is the only network that a task joins without listing it in
+/// its spec. No container can reach the task through that network.
 pub(crate) fn unlisted_network(task: &Task) -> Option<NetworkId> {
     let named = &task.spec.networks;
     if task.spec.lifecycle != Lifecycle::Compose || named.is_empty() {

@@ -1,8 +1,8 @@
 //! State that the agent keeps across restarts: its assignments with their statuses, and the
 //! managers that it knows.
 //!
-//! A secret's payload never comes here. The whole record is small and written in one piece; writes
-//! that come while one is under way are one.
+//! Secret payloads are never stored here. The record is small, and is always written as a whole.
+//! Writes requested while another write is in progress are coalesced into one.
 
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
@@ -28,9 +28,9 @@ pub struct TaskRecord {
     pub configs: Option<Arc<TaskFiles>>,
 }
 
-/// Whether the files of `task` go to the disk, so that it can start after a reboot while no manager
-/// answers. Only a task that a volume binds to this node needs that. A config's template can quote
-/// a secret, so one secret rules out all.
+/// Whether the task's configs are saved to disk, so that it can start after a reboot while no
+/// manager is reachable. Only a task that a volume pins to this node needs that. A config template
+/// can embed a secret, so no config is saved if the task has any secret.
 pub(crate) fn keeps_configs(task: &Task) -> bool {
     let mut files = task.spec.container.secrets.iter();
     !task.volumes.is_empty()
@@ -83,17 +83,19 @@ pub trait AgentDisk: Send + Sync + 'static {
     /// states otherwise.
     async fn save(&self, bytes: Vec<u8>) -> Result<(), DiskError>;
 
-    /// Puts bytes that can't be used where no later [`Self::save`] touches them, and returns the
-    /// location. A disk without such a place gives nothing, and the next save replaces them.
+    /// Moves unusable saved bytes to a location that no later [`Self::save`] overwrites, and
+    /// returns that location. An implementation without such a location returns `None`, and the
+    /// next save overwrites the bytes.
     async fn set_aside(&self) -> Result<Option<PathBuf>, DiskError> {
         Ok(None)
     }
 }
 
 impl AgentRecord {
-    /// Reads what was saved; nothing saved is an empty record, and so is a damaged one, which is
-    /// renamed. Nothing is lost by that: the managers' complete set names every task of this node,
-    /// and containers that no record names are left alone until it has come.
+    /// Loads the saved record. Returns an empty record if nothing was saved, or if the record is
+    /// damaged, in which case the file is renamed. This loses nothing: the managers send the
+    /// complete set of this node's assignments, and until it arrives, containers that are in no
+    /// record are left alone.
     ///
     /// # Errors
     /// See [`DiskError`]. An unreadable record may be readable later, so it is not discarded.
@@ -145,7 +147,7 @@ impl FileDisk {
         self.path.is_file()
     }
 
-    /// Keeps bytes in the file `name`, where they survive a loss of power.
+    /// Stores bytes in the file `name` durably, so that they survive a power loss.
     pub(crate) fn durable(directory: &Path, name: &str) -> Self {
         Self { path: directory.join(name), durable: true }
     }
@@ -186,7 +188,8 @@ impl AgentDisk for FileDisk {
     }
 }
 
-/// Number of damaged records kept for diagnosis; beyond that the newest replaces the last.
+/// The maximum number of damaged records kept for diagnosis. At the limit, a new damaged record
+/// overwrites the last one.
 const DAMAGED_KEPT_MAX: u32 = 8;
 
 fn set_aside(path: &Path) -> io::Result<PathBuf> {

@@ -1,4 +1,4 @@
-//! The container runtime of production: the engine.
+//! The production container runtime, which is backed by the engine.
 
 use crate::files::{self, FileDir};
 use crate::images::Spread;
@@ -75,11 +75,12 @@ impl EngineRuntime {
         Self { spread: Some(spread), ..self }
     }
 
-    /// Makes a container that is like the task's, but is no task and has no network. It gets the
-    /// files that [`TaskRuntime::put_files`] has kept for the task.
+    /// Creates a container that is configured like the task's, but is not a task and has no
+    /// network. It gets the secrets and configs that [`TaskRuntime::put_files`] has stored for the
+    /// task.
     ///
     /// # Errors
-    /// The engine refuses the container.
+    /// Fails if the engine rejects the container.
     pub async fn create_for_restore_test(
         &self,
         name: String,
@@ -107,7 +108,8 @@ impl EngineRuntime {
         })
     }
 
-    /// Gives the task's files the owners and modes that the container is to see.
+    /// Sets the owners and modes of the task's secrets and configs to those that the container
+    /// should see.
     async fn hand_over(&self, task: &Task, host: &HostConfig) -> Result<(), RuntimeError> {
         let mut references = task.spec.container.secrets.clone();
         if let Some(map) = &host.id_map {
@@ -124,7 +126,7 @@ impl EngineRuntime {
     /// Fetches an image as for a task, unless the node has it.
     ///
     /// # Errors
-    /// Neither another node nor the registry provides it.
+    /// Fails if neither another node nor the registry provides the image.
     pub async fn provide_image(
         &self,
         image: &str,
@@ -185,9 +187,10 @@ impl EngineRuntime {
         }
     }
 
-    /// Rejects a task whose required volume is missing, because the engine would create it and the
-    /// task would run without its data. Nor may the task run on replaced data, before the order
-    /// that closes the volume has arrived.
+    /// Rejects a task whose required volume is missing, because the engine would create an empty
+    /// volume and the task would run without its data. Also rejects a task whose volume contains
+    /// data that has since been replaced, since the leader's instruction to block the volume may
+    /// not have arrived yet.
     async fn check_volumes(&self, task: &Task) -> Result<(), RuntimeError> {
         for volume in task.volumes.iter().filter(|volume| volume.must_exist) {
             match self.engine.volume_inspect(&volume.name).await {
@@ -280,8 +283,8 @@ impl TaskRuntime for EngineRuntime {
     ) -> Result<ContainerId, RuntimeError> {
         self.check_volumes(task).await?;
         let mut attempt = u64::from(attempt);
-        // `attempt` can be too low after a crash of the daemon, so names that an ended container
-        // holds are skipped.
+        // `attempt` can be too low after a daemon crash, so skip names that an exited container
+        // still uses.
         let name = loop {
             let name = match attempt {
                 0 => format!("{}.{}", task.name(), task.id),
@@ -352,8 +355,8 @@ impl TaskRuntime for EngineRuntime {
                 _ => Ok(running(&info)),
             };
         }
-        // The volumes' gates are checked first, because a task may wait long for its volume, and
-        // each start that fails costs a shim and a write.
+        // Check first whether the volumes are available to the container. A task may wait a long
+        // time for its volume, and each failed start would cost a shim process and a write.
         self.engine.check_volume_gates(&id.to_string()).await.map_err(error)?;
         match self.engine.start_container(&id.to_string()).await {
             Ok(()) => {}

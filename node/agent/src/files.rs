@@ -1,9 +1,9 @@
-//! The secrets and configs of a task, in a tmpfs of its own. They outlive the daemon and never
-//! reach a disk.
+//! A task's secrets and configs, stored in a per-task tmpfs. They survive a daemon restart, and are
+//! never written to disk.
 //!
-//! Each file is named by its position in the spec, and is bound into the task's containers
-//! read-only, or read as the value of a variable. The list of their revisions is written last, so
-//! work that a crash cuts short is done again. Everything here blocks.
+//! Each file is named after its position in the spec. It is either bind-mounted read-only into the
+//! task's containers, or read as the value of an environment variable. The list of revisions is
+//! written last, so work that a crash interrupts is redone. All functions in this module block.
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -39,7 +39,7 @@ impl FileDir {
         self.0.join(REVISIONS).exists()
     }
 
-    /// Gives a container the files, as mounts and as variables.
+    /// Adds the files to a container's configuration, as mounts and as environment variables.
     pub(crate) fn grant(&self, references: &[SecretRef], config: &mut ContainerConfig) {
         for (place, used) in references.iter().enumerate() {
             let file = self.file(place);
@@ -55,8 +55,8 @@ impl FileDir {
         }
     }
 
-    /// Writes the files if one has a newer revision, and returns the signals that are due before
-    /// [`Self::commit`].
+    /// Writes the files if any of them has a newer revision. Returns the signals that the caller
+    /// must send before it calls [`Self::commit`].
     pub(crate) fn write(&self, files: &[TaskFile]) -> io::Result<Option<BTreeSet<String>>> {
         let known = unless_missing(fs::read_to_string(self.0.join(REVISIONS)))?;
         let mut known = known.lines().map(|line| line.parse::<u64>().ok());
@@ -91,7 +91,7 @@ impl FileDir {
         shoal_atomic_file::replace(&path, lines.join("\n").as_bytes(), 0o600, Durability::Cached)
     }
 
-    /// Sets owners and modes. The ids are those of the host.
+    /// Sets the files' owners and modes. The user and group ids are host ids.
     pub(crate) fn hand_over(&self, references: &[SecretRef]) -> io::Result<()> {
         references.iter().enumerate().try_for_each(|(place, used)| {
             std::os::unix::fs::chown(self.file(place), Some(used.uid), Some(used.gid))?;

@@ -25,7 +25,7 @@ pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
     {
         let units = task.named_resources.iter().filter(|(own, _)| own == kind);
         let names: Vec<&str> = units.map(|(_, name)| name.as_str()).collect();
-        // A unit whose name is a device brings that device along.
+        // If the name of a generic resource is a device, that device is added to the container.
         for device in names.iter().filter_map(|name| Device::parse(name)) {
             add_device(host, device);
         }
@@ -38,7 +38,8 @@ pub(crate) fn grant(task: &Task, config: &mut ContainerConfig) {
         // only keep the scheduler from putting two such tasks on one node.
         host.port_bindings.clear();
     }
-    // Local networks get their interfaces first.
+    // Local networks get the first interface numbers, so the other networks are numbered after
+    // them.
     let local = task.spec.local_networks.iter();
     let first =
         local.filter(|network| !network.options.contains_key(ENDPOINT_INTERFACE_NAME)).count();

@@ -1,9 +1,9 @@
 //! The fencing lease: until when tasks with `--on-partition stop` may run.
 //!
-//! A lease starts when the heartbeat was sent, not when its answer came, because the manager can't
-//! have heard the node any earlier. It is counted in CLOCK_BOOTTIME, which goes on while the
-//! machine sleeps. The shim of each such container enforces the deadline, also when this process is
-//! dead or frozen.
+//! A lease starts when the heartbeat was sent, not when its response arrived, because the manager
+//! can't have received the heartbeat any earlier than that. It is measured in CLOCK_BOOTTIME, which
+//! keeps counting while the machine is suspended. The shim of each fenced container enforces the
+//! deadline, even if this process is dead or frozen.
 
 use crate::runtime::TaskRuntime;
 use shoal_model::primitives::fencing;
@@ -18,7 +18,7 @@ use tracing::warn;
 /// One grant of the lease. All times are nanoseconds of CLOCK_BOOTTIME.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Grant {
-    /// When the node asked for it.
+    /// When the node sent the heartbeat that requested this grant.
     pub asked_at_ns: u64,
     /// From this time on, fenced containers get their stop signal, and none is started.
     pub expires_at_ns: u64,
@@ -27,7 +27,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// What the answer to a heartbeat grants that was sent at `asked_at_ns`.
+    /// Creates the grant from the response to a heartbeat that was sent at `asked_at_ns`.
     pub fn new(asked_at_ns: u64, fence_timeout: Duration) -> Self {
         let after = |time: Duration| {
             asked_at_ns.saturating_add(u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
@@ -39,13 +39,14 @@ impl Grant {
         }
     }
 
-    /// Whether this grant replaces `held`. Answers may overtake each other, and a deadline never
-    /// moves back.
+    /// Whether this grant replaces `held`. Responses may arrive out of order, and a deadline must
+    /// never move backwards.
     pub fn replaces(self, held: Option<Self>) -> bool {
         held.is_none_or(|held| self.kill_at_ns > held.kill_at_ns)
     }
 
-    /// Whether a container of the task may start at `now_ns`: it is not fenced, or `held` is alive.
+    /// Whether a container of the task may start at `now_ns`: either the task is not fenced, or the
+    /// grant `held` has not expired.
     pub fn lets_run(held: Option<Self>, task: &Task, now_ns: u64) -> bool {
         task.on_partition != OnPartition::Stop || held.is_some_and(|grant| grant.is_alive(now_ns))
     }
@@ -98,7 +99,7 @@ impl Lease {
         self.0.subscribe()
     }
 
-    /// Passes each renewal on to a container, until dropped.
+    /// Extends a container's fencing deadline after each lease renewal. Runs until dropped.
     pub(crate) async fn extend(&self, runtime: &dyn TaskRuntime, id: ContainerId) -> Infallible {
         let mut deadlines = self.subscribe();
         loop {

@@ -11,14 +11,15 @@
 //! * `session` is the stream to the leader. [`lease`] computes until when tasks with
 //!   `--on-partition stop` may run.
 //! * `tasks` holds all tasks and their reports, and [`disk`] the state that survives a restart.
-//! * `task` is the loop of one task. It carries out actions through [`runtime::TaskRuntime`], and
-//!   passes their results to [`local_task`], which has the task's state. That asks [`step`] for the
-//!   next action and [`repair`] what an exit means. These three are pure.
+//! * `task` is the control loop of one task. It performs actions through [`runtime::TaskRuntime`],
+//!   and passes their results to [`local_task`], which holds the task's state. `local_task` calls
+//!   [`step`] to choose the next action, and [`repair`] to interpret an exit. These three modules
+//!   are pure.
 //! * `probes` decides when a container is probed and what the results mean, and `checks` runs one
 //!   probe. See docs/reference/probes.md. If a replacement task has no probe, `listening` waits
 //!   until it opens a port. `route_ports` keeps a task out of rotation until the ports of its
-//!   routes take connections. `published_ports` does so for the ports that its predecessor listened
-//!   on, and reports the task's own.
+//!   routes accept connections. `published_ports` does the same for the ports that the task's
+//!   predecessor listened on, and reports the ports that the task itself listens on.
 //! * `discovery` decides which ports and addresses of a container Docker's API shows.
 //! * `own_names` and `anonymous_volumes` give a container the names and the volumes that it would
 //!   have under Compose. See docs/reference/lifecycle.md.
@@ -39,8 +40,8 @@
 //!   never moves backwards.
 //! * The agent never starts the container of a one-off task. Only its client does, so its command
 //!   runs at most once.
-//! * A probe connects only from inside its container's network namespace. If the node itself is in
-//!   trouble, that never counts as a failure of the program.
+//! * A probe connects only from inside its container's network namespace. A problem with the node
+//!   itself never counts as a failure of the probed program.
 //! * The agent trusts only digests that come from a manager or a registry. The exception is the
 //!   names that workers may give to images (docs/explanations/images-in-a-cluster.md).
 #![forbid(unsafe_code)]

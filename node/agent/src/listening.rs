@@ -8,10 +8,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The states of sockets that wait for peers, in the kernel's tables (proc_net(5)).
+/// The state codes of listening sockets in the kernel's socket tables (proc_net(5)).
 const TCP: &str = "0A";
 const UDP: &str = "07";
-/// A UDP socket from this port on is taken for a client's, such as a resolver's.
+/// A UDP socket with this port or a higher one is assumed to be a client socket, such as a DNS
+/// resolver's.
 const EPHEMERAL_PORT_MIN: u16 = 32_768;
 /// How much of a UDP table is read, since a container controls how long it is.
 const TABLE_BYTES_MAX: u64 = 16 << 10;
@@ -65,8 +66,8 @@ fn listeners(table: impl BufRead) -> io::Result<BTreeSet<u16>> {
     Ok(ports)
 }
 
-/// Whether a UDP table has a server's socket. Loopback does not count: no client reaches it, and
-/// the container's resolver is there.
+/// Whether a UDP table contains a server socket. Loopback sockets are ignored, because no client
+/// can reach them, and the container's DNS resolver listens there.
 fn has_udp_server(table: &str) -> bool {
     table.lines().any(|line| match line.split_whitespace().take(4).collect::<Vec<_>>()[..] {
         [_, local, _, UDP] => {

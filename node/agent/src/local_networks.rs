@@ -1,5 +1,5 @@
-//! This node's instances of the cluster's bridge, macvlan and ipvlan networks. One is made for the
-//! first container of a task that needs it, and goes with the last.
+//! This node's instances of the cluster's bridge, macvlan and ipvlan networks. An instance is
+//! created for the first task container that needs it, and removed with the last.
 
 use shoal_engine::{
     ContainerConfig, Driver, EngineError, EngineHandle, ListFilter, Network, NetworkCreate,
@@ -16,8 +16,8 @@ use tokio::sync::{Mutex, MutexGuard};
 pub(crate) struct LocalNetworks(Arc<Mutex<()>>);
 
 impl LocalNetworks {
-    /// Makes the task's networks and puts them into `config`. None is removed while the guard
-    /// lives.
+    /// Creates the task's networks and adds them to `config`. No network is removed while the
+    /// returned guard is held.
     pub(crate) async fn provide(
         &self,
         engine: &EngineHandle,
@@ -42,7 +42,7 @@ impl LocalNetworks {
         Ok(Some(guard))
     }
 
-    /// Removes those of the networks in `config` that no container names any more.
+    /// Removes the networks in `config` that no container refers to any more.
     pub(crate) async fn release(&self, engine: &EngineHandle, config: &ContainerConfig) {
         for request in &config.networks {
             let _guard = self.0.lock().await;

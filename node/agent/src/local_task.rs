@@ -1,7 +1,7 @@
 //! What a node knows about one of its tasks, and how each event changes that.
 //!
 //! This is the pure part of the loop in `task`, which performs the I/O and passes the results in.
-//! The model checker drives the same functions with containers of its own.
+//! The model checker calls the same functions with simulated containers.
 
 use crate::probes::{Conclusion, Probing};
 use crate::repair::{End, ExitResponse, GOOD_RUN, History, wait_after_filling};
@@ -40,8 +40,9 @@ pub struct LocalTask {
     pub status: TaskStatus,
     /// Why the container is not ready, while `status.err` says so.
     pub unready: Option<String>,
-    /// When the task first entered rotation. For one that reports a proof, this is since when this
-    /// daemon has seen it serve without a break.
+    /// When the task first entered rotation. For a task that reports its healthy time (a proof),
+    /// this is instead the start of the uninterrupted period of serving that this daemon has
+    /// observed.
     pub served_since: Option<Instant>,
     /// Whether an earlier daemon has seen the task's monitor window end.
     pub is_past_window: bool,
@@ -55,7 +56,7 @@ pub struct LocalTask {
     /// The task's earlier containers, oldest first, which are kept for their logs. There are at
     /// most `EXITS_KEPT_MAX`.
     pub previous: VecDeque<ContainerId>,
-    /// The last kill for memory, which may not be in the status yet.
+    /// The last out-of-memory kill, which may not have been added to the status yet.
     pub last_kill: Option<MemoryKill>,
     pub history: History,
 }
@@ -67,7 +68,7 @@ pub struct Held {
     pub state: HeldState,
 }
 
-/// How far a container has come.
+/// The lifecycle state of a container.
 #[derive(Debug, Clone)]
 pub enum HeldState {
     Created,
@@ -83,7 +84,7 @@ pub enum HeldState {
     },
 }
 
-/// A task that goes on from a stored status.
+/// The result of resuming a task from a stored status.
 #[derive(Debug)]
 pub struct Resumed {
     pub task: LocalTask,
@@ -94,7 +95,8 @@ pub struct Resumed {
 }
 
 impl LocalTask {
-    /// Goes on from `status`, with the containers that were found. A new task has none.
+    /// Resumes a task from `status`, with the existing containers that were `found`. A new task has
+    /// no containers.
     pub fn resume(
         task: &Task,
         status: TaskStatus,
@@ -108,7 +110,8 @@ impl LocalTask {
         let newest = found.pop();
         let mut previous: VecDeque<_> = found.iter().map(|found| found.container_id).collect();
         let stale = previous.drain(..found.len().saturating_sub(EXITS_KEPT_MAX)).collect();
-        // The earlier daemon has used the same wall clock.
+        // The stored wall-clock time is comparable with the current one, because the previous
+        // daemon used the same clock.
         let served_since = now.instant.checked_sub(now.wall.since(status.at));
         let served_since = served_since.filter(|_| task.proof_times.is_none());
         let mut local = Self {
@@ -126,8 +129,8 @@ impl LocalTask {
             previous,
         };
         let probing = newest.and_then(|found| local.adopt(task, found, has_lease, now));
-        // The stored status may be that of a container which is lost, so the task stays ready only
-        // if a container runs.
+        // The stored status may describe a container that no longer exists, so the task stays ready
+        // only if a container is running.
         if probing.is_none() {
             local.leave_rotation(task);
         }
@@ -163,8 +166,9 @@ impl LocalTask {
         may_start: bool,
         now: Now,
     ) -> Action {
-        // A power cut can lose the last statuses on disk, and the managers ignore a status that is
-        // behind theirs. So if they know the task as running, this node's status catches up.
+        // A power loss can drop the last statuses written to disk, and the managers ignore a status
+        // that is behind the status that they have. So if the managers know the task as running,
+        // advance the local status to match.
         let known = task.status.state;
         if known == TaskState::Running && self.status.state < known {
             self.report(known, &self.status.message.clone(), None, now);
@@ -305,7 +309,8 @@ impl LocalTask {
         }
     }
 
-    /// A task that has not served for its whole monitor window must begin its proof again.
+    /// Takes the task out of rotation. If it has not yet served for its whole monitor window, its
+    /// healthy time starts again from zero.
     fn leave_rotation(&mut self, task: &Task) {
         self.status.ready = false;
         if task.proof_times.is_some() && self.status.proof < Proof::Window {
@@ -313,13 +318,14 @@ impl LocalTask {
         }
     }
 
-    /// When the task will have served long enough for its next proof.
+    /// Returns when the task will have served long enough to reach the next `Proof` level.
     pub fn next_proof(&self, task: &Task) -> Option<Instant> {
         let needed = task.proof_times?.next_after(self.status.proof)?;
         self.served_since.filter(|_| self.status.ready)?.checked_add(needed)
     }
 
-    /// Records for how long the task has served. The caller has seen that its container still runs.
+    /// Records how long the task has been serving. The caller must have confirmed that the
+    /// container is still running.
     pub fn prove(&mut self, task: &Task, now: Now) {
         if let Some((times, since)) = task.proof_times.zip(self.served_since)
             && self.status.ready
@@ -335,8 +341,8 @@ impl LocalTask {
         }
     }
 
-    /// The running container's health or the conclusion of its probes has changed. Returns a reason
-    /// if the container must be stopped for that, and then counts as failed.
+    /// Handles a change in the running container's health or probe results. Returns a reason if the
+    /// container must be stopped as a result, in which case it counts as failed.
     pub fn checked(
         &mut self,
         task: &Task,
@@ -353,7 +359,8 @@ impl LocalTask {
             return None;
         }
         if was_ready && self.is_monitored(task, now) {
-            // Without probes, the health check has failed, which stops the container anyway.
+            // If the task has no probes, it was the health check that failed. That stops the
+            // container anyway, so no reason is returned.
             let why = self.unready.as_deref().unwrap_or_default();
             return task
                 .spec
@@ -400,7 +407,7 @@ impl LocalTask {
         self.is_monitored(task, now) || self.was_standby || was_interrupted
     }
 
-    /// The running container has exited, although the managers did not ask for that.
+    /// Handles an exit of the running container that the managers did not request.
     pub fn exited(&mut self, task: &Task, exit: Exit, has_lease: bool, now: Now) {
         self.status.is_unkillable = false;
         let excuse = excuse(&exit, false, has_lease);
@@ -484,8 +491,8 @@ impl LocalTask {
         })
     }
 
-    /// Moves the exited container to the previous ones, so that a new one is made. The caller has
-    /// freed a place in that list.
+    /// Moves the exited container to the list of previous containers, so that a new one is created.
+    /// The caller must have freed an entry in that list.
     pub fn restart(&mut self, now: Now) {
         let Some(Held { id, state: HeldState::Exited { end, .. } }) = self.held else { return };
         self.previous.push_back(id);
@@ -514,7 +521,8 @@ impl LocalTask {
         self.held = Some(Held { id, state });
     }
 
-    /// Says so if the container, whose stop has taken `waited`, was killed after its grace period.
+    /// Records in the status if the container was killed because its grace period expired. `waited`
+    /// is how long the stop took.
     pub(crate) fn note_kill(&mut self, task: &Task, exit: &Exit, waited: Duration) {
         const KILLED: i32 = 128 + 9;
         let grace = task.spec.container.stop_grace_period();
@@ -527,7 +535,7 @@ impl LocalTask {
     }
 }
 
-/// The reason of an exit that is not the program's fault.
+/// Returns the exit reason if the exit is not the program's fault.
 const fn excuse(exit: &Exit, rebooted: bool, has_lease: bool) -> Option<&'static str> {
     // A new agent has no lease yet, so a missing lease alone does not show that fencing ended the
     // container.

@@ -1,8 +1,8 @@
 //! The managers that this node trusts.
 //!
-//! A former manager can sign a certificate for any id. So once there is one, lists come with keys,
-//! and only those keys are trusted. Such a list is *pinned*: only a newer list from one of its
-//! managers, or the user, replaces it.
+//! A former manager can sign a certificate for any id. So once the cluster has a former manager,
+//! manager lists include each manager's key, and only those keys are trusted. Such a list is
+//! *pinned*: it is replaced only by a newer list from one of the listed managers, or by the user.
 
 use shoal_model::Version;
 use shoal_model::messages::session::ManagerPeer;
@@ -11,12 +11,12 @@ use std::net::SocketAddr;
 use tokio::sync::watch;
 
 pub(crate) struct Managers {
-    /// The list from the node's join.
+    /// The managers that were specified when the node joined.
     seeds: Vec<ManagerPeer>,
     known: watch::Sender<Known>,
 }
 
-/// A list, and the version of the store that it is from.
+/// A list of managers, and the store version at which it was current.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Known {
     /// The managers, the last leader first.
@@ -43,8 +43,8 @@ impl Managers {
         self.known.subscribe()
     }
 
-    /// Takes the list of managers from the leader or from the user. An empty list is ignored,
-    /// because it would leave this node with nobody to call.
+    /// Replaces the list of managers with a list from the leader or from the user. An empty list is
+    /// ignored, because it would leave this node with no manager to contact.
     pub(crate) fn replace(&self, list: Vec<ManagerPeer>, as_of: Version) {
         if !list.is_empty() {
             let new = Known { list, as_of };
@@ -52,9 +52,10 @@ impl Managers {
         }
     }
 
-    /// Takes the list from a manager that does not lead. If that manager lags, its list is older
-    /// than this node's. It may then name a former manager, so a pinned list ignores it. It may
-    /// also lack every manager that works, so it only adds to a list that is not pinned.
+    /// Applies a list of managers from a manager that is not the leader. If that manager lags, its
+    /// list is older than this node's. An older list may include a former manager, so it is ignored
+    /// if this node's list is pinned. It may also omit every working manager, so if this node's
+    /// list is not pinned, the two lists are merged.
     pub(crate) fn redirect(&self, mut list: Vec<ManagerPeer>, as_of: Version) {
         let known = self.known();
         if as_of >= known.as_of {
@@ -62,8 +63,9 @@ impl Managers {
         } else if is_pinned(&self.candidates()) {
             tracing::debug!("ignoring the list of a manager that lags");
         } else if is_pinned(&list) {
-            // Lists never lose their keys again, so this one is not behind. Its cluster was
-            // restored from a backup, and counts the versions a second time.
+            // A cluster never goes back from pinned to unpinned lists, so this pinned list can't be
+            // older than ours. Its version is lower because the cluster was restored from a backup,
+            // and is reusing version numbers.
             self.replace(list, as_of);
         } else {
             add_missing(&mut list, &known.list);
@@ -86,7 +88,7 @@ impl Managers {
         self.candidates().iter().map(|manager| manager.addr).collect()
     }
 
-    /// What the manager at one of the [`Self::addresses`] must prove.
+    /// Returns the identity that the manager at one of the [`Self::addresses`] must prove.
     pub(crate) fn expect_at(&self, addr: SocketAddr) -> Expect {
         let all = self.candidates();
         // The list may have changed since the address was taken from it, so an unknown address

@@ -6,7 +6,7 @@ use shoal_model::task::{NESTED_VOLUMES_MAX, NestedVolume};
 use std::path::Path;
 use std::time::Duration;
 
-/// A program that fails sooner than this has not served anybody.
+/// A program that fails sooner than this is assumed not to have served any client.
 const SERVING_MIN: Duration = Duration::from_secs(60);
 
 /// The container's nested anonymous volumes, for the task's status.
@@ -18,9 +18,9 @@ pub(crate) fn of(info: &ContainerInfo) -> Vec<NestedVolume> {
     points(info).take(NESTED_VOLUMES_MAX).map(describe).collect()
 }
 
-/// Whether an anonymous volume inside a named one may hold data that the user believes to be in the
-/// named volume. It then outlives its container. The volumes of a crash loop do not, or they would
-/// fill the disk.
+/// Whether an anonymous volume inside a named volume may contain data that the user believes to be
+/// in the named volume. If so, the anonymous volume is kept when its container is removed. Volumes
+/// of a crash-looping container are not kept, because they would fill the disk.
 pub(crate) async fn may_hold_data(info: &ContainerInfo) -> bool {
     let state = &info.state;
     let times = state.started_at.zip(state.finished_at);

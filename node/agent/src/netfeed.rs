@@ -1,9 +1,10 @@
-//! The network feed: takes the node's network state from the leader, has it applied, and reports
-//! the version in force.
+//! The network feed: receives the node's network state from the leader, has the overlay apply it,
+//! and reports the applied version.
 //!
-//! It follows the session: the manager that a session is open with is the leader. Without one, the
-//! node asks the other managers to relay the feed. Until one does, the last state stays in force;
-//! after a restart of the daemon it is brought into force again before tasks are.
+//! The feed connects to the manager that the session is open with, which is the leader. Without a
+//! session, the node asks the other managers to relay the feed. Until one of them does, the last
+//! state stays applied. After a daemon restart, the last state is reapplied before any task is
+//! resumed.
 
 use crate::clock::AgentClock;
 use crate::lease::Lease;
@@ -29,8 +30,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-/// How long a node has no session before it asks for a relayed feed, and how long it waits for each
-/// manager. An election takes less.
+/// How long a node waits without a session before it requests a relayed feed, and also the timeout
+/// for each manager that it asks. This is longer than an election takes.
 const RELAY_PERIOD: Duration = Duration::from_secs(2);
 
 /// The timeout for sending one message.
@@ -42,18 +43,20 @@ const RETRY_MIN: Duration = Duration::from_millis(100);
 /// The longest wait before a state is applied again.
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// How long the start of the tasks waits for the last state to be in force.
+/// How long task startup waits for the last saved state to be reapplied.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// For this long after its start, an agent without a lease is assumed to be still finding its
 /// managers.
 const FIRST_LEASE_WAIT: Duration = Duration::from_secs(10);
 
-/// How long an acknowledgement waits for open requests whose tasks the leader can't be told,
-/// because it or the proxy is of 0.1.0.
+/// The maximum time for which an acknowledgement is delayed by open requests. This applies when the
+/// draining tasks can't be reported to the leader, because the leader or the proxy runs version
+/// 0.1.0.
 const DRAIN_MAX: Duration = Duration::from_secs(4);
 
-/// The time between two questions to the proxy, while tasks that are out of rotation have requests.
+/// The interval at which the proxy is polled while tasks that are out of rotation still have open
+/// requests.
 const DRAIN_PERIOD: Duration = Duration::from_millis(50);
 
 /// Why a feed ended.
@@ -67,7 +70,7 @@ pub(crate) enum FeedError {
     Incomplete,
 }
 
-/// Brings the last state into force, before tasks are started that may need it.
+/// Reapplies the last saved state. This runs before tasks that may need it are started.
 pub(crate) async fn restore(network: &AgentNetwork) {
     let Some(state) = network.saved.load().await else {
         return;
@@ -167,7 +170,8 @@ impl FeedLoop {
     async fn try_relays(&self) -> Infallible {
         loop {
             tokio::time::sleep(RELAY_PERIOD).await;
-            // The last leader comes first in the list, and is the one that does not answer.
+            // Iterate in reverse, because the first entry is the last leader, which is the manager
+            // that is not responding.
             for manager in (self.managers)().iter().rev() {
                 let expect = Expect::listed(manager);
                 let opened = self.connector.open(manager.addr, expect, Method::RelayedNetFeed);
@@ -257,7 +261,7 @@ impl Feed for FeedLoop {
     }
 }
 
-/// Waits until the proxy has something else to report than `last`.
+/// Waits until the proxy's report differs from `last`.
 async fn next_report(sink: &dyn NetworkSink, last: Option<ProxyReport>) -> ProxyReport {
     loop {
         tokio::time::sleep(REPORT_PERIOD).await;
@@ -276,7 +280,7 @@ async fn finished<T>(work: &mut Option<BoxFuture<'_, T>>) -> T {
     }
 }
 
-/// The result of a question to the proxy.
+/// The result of polling the proxy for open requests.
 struct Drain {
     /// The version that may be acknowledged now, if there is a new one.
     version: Option<Version>,
@@ -284,8 +288,9 @@ struct Drain {
     tasks: BTreeSet<TaskId>,
 }
 
-/// Asks the proxy for the tasks that still have requests. Unless the leader `takes_tasks` and the
-/// proxy names them, this waits for the end of those requests instead.
+/// Asks the proxy which out-of-rotation tasks still have open requests. If the leader does not
+/// accept such a list (`takes_tasks` is false) or the proxy can't provide it, waits for those
+/// requests to finish instead.
 async fn draining_tasks(sink: &dyn NetworkSink, takes_tasks: bool) -> BTreeSet<TaskId> {
     let known = async {
         loop {
@@ -315,12 +320,12 @@ struct OpenFeed<'a> {
     /// One state at a time: updates that arrive in the meantime are applied together.
     applying: Option<BoxFuture<'a, Result<Version, SinkError>>>,
     surveying: Option<BoxFuture<'a, Option<TrafficPollAnswer>>>,
-    /// A version that is in force, and waits for its turn in `draining`.
+    /// A version that has been applied, and is waiting to be processed by `draining`.
     undrained: Option<Version>,
     /// Yields a version once it may be acknowledged to the leader. Later states are applied in the
     /// meantime.
     draining: Option<BoxFuture<'a, Drain>>,
-    /// The tasks with open requests that the leader was told last.
+    /// The tasks with open requests, as last reported to the leader.
     told: BTreeSet<TaskId>,
     failures: u32,
     retry_at: Option<Instant>,
@@ -337,8 +342,8 @@ impl OpenFeed<'_> {
             NetFeedMessage::Update(update) => self.update(update)?,
             NetFeedMessage::Confirmed { version } => self.sink.confirmed(version).await,
             NetFeedMessage::TrafficPoll(traffic_poll) => {
-                // A proxy that is still busy with the last poll skips this one. The next is soon to
-                // come.
+                // A proxy that is still busy with the previous poll skips this poll. The next poll
+                // follows soon.
                 let sink = self.sink;
                 self.surveying.get_or_insert_with(|| sink.traffic_poll(traffic_poll));
             }
@@ -369,7 +374,7 @@ impl OpenFeed<'_> {
         Ok(())
     }
 
-    /// Gives the newest state to the sink, if it is free.
+    /// Passes the newest state to the sink, unless the sink is still applying an earlier state.
     fn begin(&mut self) {
         if !self.waiting || !self.whole || self.applying.is_some() || self.retry_at.is_some() {
             return;
@@ -391,13 +396,13 @@ impl OpenFeed<'_> {
             // Saved before the managers are notified: a restarted daemon must not revert to an
             // older state than others rely on.
             let (applied, ()) = tokio::join!(sink.apply(Arc::clone(&state)), keep);
-            // The proxy comes second, so that the kernel has the way to each new task.
+            // Update the proxy second, so that the kernel already has a route to each new task.
             sink.route(state).await.and(applied)
         }));
     }
 
-    /// Asks the proxy about its requests after each new version, and again for as long as it has
-    /// named a task.
+    /// Polls the proxy for open requests after each new version, and keeps polling for as long as
+    /// the proxy reports a draining task.
     fn drain(&mut self) {
         if self.draining.is_some() || (self.undrained.is_none() && self.told.is_empty()) {
             return;
@@ -414,8 +419,8 @@ impl OpenFeed<'_> {
         }));
     }
 
-    /// Reports the draining tasks, and then acknowledges the version. In the other order, the
-    /// leader would take those tasks for idle.
+    /// Reports the draining tasks, and then acknowledges the version. In the reverse order, the
+    /// leader would assume that those tasks have no open requests.
     async fn acknowledge(&mut self, Drain { version, tasks }: Drain) -> Result<(), FeedError> {
         self.draining = None;
         if tasks != self.told {

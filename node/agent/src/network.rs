@@ -23,14 +23,14 @@ pub trait NetworkSink: Send + Sync + 'static {
     /// Applies `state`, and returns the version that is then in force.
     async fn apply(&self, state: Arc<NetState>) -> Result<Version, SinkError>;
 
-    /// Gives the node's proxy its part of a state that came from the leader, and returns when the
-    /// proxy uses it. A saved state lacks that part.
+    /// Passes the routing part of a state from the leader to the node's proxy, and returns once the
+    /// proxy uses it. A state loaded from disk has no routing part.
     async fn route(&self, _state: Arc<NetState>) -> Result<(), SinkError> {
         Ok(())
     }
 
-    /// The tasks that are out of rotation, and still have requests of the proxy. `None`: there may
-    /// be some, but the proxy does not name them.
+    /// Returns the tasks that are out of rotation but still have open requests from the proxy.
+    /// `None` if there may be such tasks, but the proxy does not identify them.
     async fn draining(&self) -> Option<BTreeSet<TaskId>> {
         Some(BTreeSet::new())
     }
@@ -45,7 +45,8 @@ pub trait NetworkSink: Send + Sync + 'static {
         None
     }
 
-    /// Waits until other peers than `known` do not answer this node's probes, and returns them.
+    /// Waits until the set of peers that do not respond to this node's probes differs from `known`,
+    /// and returns the new set.
     async fn suspects(&self, _known: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         std::future::pending().await
     }
@@ -56,7 +57,7 @@ pub trait NetworkSink: Send + Sync + 'static {
     /// Sets whether the node has a lease with the managers.
     async fn lease(&self, live: bool);
 
-    /// Makes a new key, which peers learn before it is used.
+    /// Generates a new key, which is distributed to peers before it is used.
     async fn rotate_key(&self) -> Result<(), SinkError>;
 }
 

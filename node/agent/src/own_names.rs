@@ -1,8 +1,9 @@
 //! The names by which a container reaches itself.
 //!
-//! Under Compose, the name of a service is its container's own address. Programs listen on it, and
-//! health checks ask it. A virtual IP can't be listened on, and during a release it would let the
-//! old task answer the check of the new one.
+//! Under Compose, a service's name resolves to its container's own address. Programs listen on that
+//! name, and health checks connect to it. Resolving it to the virtual IP would not work: a program
+//! can't listen on a virtual IP, and during a release the old task could answer the new task's
+//! health check.
 
 use shoal_model::Task;
 use shoal_model::spec::lifecycle::Lifecycle;

@@ -18,8 +18,8 @@ pub enum SessionState {
     Removed,
 }
 
-/// A stream of the current leader, which is the manager that a session is open with. The stream
-/// ends with the session's loop.
+/// Returns a stream that yields each leader, that is, each manager with which a session is opened.
+/// The stream ends when the session loop does.
 pub(crate) fn leaders(mut session: watch::Receiver<SessionState>) -> Leaders {
     session.mark_changed();
     Box::pin(futures_util::stream::unfold(session, |mut session| async {
@@ -36,8 +36,8 @@ pub(crate) fn leaders(mut session: watch::Receiver<SessionState>) -> Leaders {
 pub(crate) enum Announcement {
     Hold(Duration),
     Goodbye,
-    /// This node's tasks are about to stop. The answer comes when no node sends them new
-    /// connections.
+    /// Announces that this node's tasks are about to stop. The response arrives once no node sends
+    /// them new connections.
     AwaitDrained,
 }
 

@@ -14,15 +14,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The first pause of a probe that has not passed yet. It grows with the container's age, up to the
-/// interval.
+/// The initial interval of a probe that has not passed yet. It grows with the container's age, up
+/// to the configured interval.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-/// The shortest time for which a probe's reason of failure is kept. Each new reason is a write to
-/// the store, so the time grows the longer the fault lasts.
+/// The minimum time before a probe's reported failure reason is replaced by a new one. Each new
+/// reason costs a write to the store, so this time grows the longer the failure lasts.
 const REASON_KEPT_MIN: Duration = Duration::from_secs(1);
 const REASON_KEPT_MAX: Duration = Duration::from_secs(60);
-/// The most time that an [awaited](shoal_model::spec::lifecycle::TaskTerms::is_awaited) task gets
-/// to listen on a port. It is ready afterwards in any case, since it may never open one.
+/// How long an [awaited](shoal_model::spec::lifecycle::TaskTerms::is_awaited) task is given to
+/// listen on a port. After this time it counts as ready regardless, because it may never open a
+/// port.
 const AWAITED_LISTEN_MAX: Duration = Duration::from_secs(60);
 
 /// The probes' results so far.
@@ -66,12 +67,13 @@ impl Conclusion {
     }
 }
 
-/// How the probes of a running container begin.
+/// The initial state for probing a running container.
 #[derive(Debug, Clone)]
 pub struct Probing {
     /// The conclusion before any result.
     pub first: Conclusion,
-    /// An earlier daemon has left the container in rotation. It stays there until it fails.
+    /// Whether a previous daemon left the container in rotation. If so, it stays in rotation until
+    /// a probe fails.
     was_ready: bool,
     /// An update watches the task.
     pub(crate) is_monitored: bool,
@@ -177,7 +179,7 @@ impl Probes {
         self.conclusion.borrow().clone()
     }
 
-    /// Waits for a conclusion that no earlier call has announced. Safe to cancel.
+    /// Waits for a conclusion that no earlier call has returned. Cancel-safe.
     pub(crate) async fn changed(&mut self) {
         if self.conclusion.changed().await.is_err() {
             std::future::pending().await
@@ -185,12 +187,12 @@ impl Probes {
     }
 }
 
-/// Runs one check. A program may answer only to `localhost`, or only to the name of its site, so an
-/// HTTP check that is refused tries the other name. It keeps the one that has passed last, because
-/// such a program logs an error for each wrong name.
+/// Runs one check. A program may accept only `localhost` as the host name, or only its site's name,
+/// so a rejected HTTP check is retried with the other name. The prober keeps using the name that
+/// last passed, because such a program logs an error for each request with a wrong name.
 struct Prober {
     check: Check,
-    /// The same check under the other name, and the name of the site.
+    /// The same check with the other host name, and the site's host name.
     other: Option<(Check, Host)>,
 }
 

@@ -1,7 +1,7 @@
 //! Watches which of its published TCP ports a container listens on.
 //!
-//! The managers use that to tell the task's successor which ports it must open. A task that has
-//! such ports is not ready before it listens on them.
+//! The managers use this information to tell the task's successor which ports it must open. The
+//! successor is not ready until it listens on those ports.
 
 use crate::runtime::{Running, TaskRuntime};
 use shoal_model::task::AwaitedPorts;

@@ -6,7 +6,7 @@ use shoal_model::{TaskState, Timestamp};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// First back-off; the first restart after a good run comes without one.
+/// The initial back-off. The first restart after a successful run (see `GOOD_RUN`) has no back-off.
 pub const BACK_OFF_FIRST: Duration = Duration::from_millis(100);
 
 /// Longest back-off.
@@ -15,8 +15,9 @@ pub const BACK_OFF_MAX: Duration = Duration::from_secs(30);
 /// A run of this length counts as good and resets the back-off.
 pub const GOOD_RUN: Duration = Duration::from_secs(10);
 
-/// The least wait of a task that has filled the disk right at its start, and `times` before that.
-/// Each attempt puts the data on that disk at risk, whatever the restart policy says.
+/// Returns the minimum restart delay for a task that filled the disk right after starting, and has
+/// filled it `times` times before. The delay applies regardless of the restart policy, because each
+/// attempt endangers the data on that disk.
 pub fn wait_after_filling(times: usize) -> Duration {
     BACK_OFF_MAX * (1_u32 << times.min(5))
 }
@@ -35,7 +36,7 @@ pub enum ExitResponse {
 pub struct History {
     /// The times of the restarts, newest last.
     restarts: VecDeque<Timestamp>,
-    /// Bad runs in a row.
+    /// The number of restarts since the last run of at least `GOOD_RUN`. It sets the back-off.
     bad_runs: u32,
 }
 

@@ -1,5 +1,5 @@
-//! Statuses on their way to the managers: repeated until acknowledged, only the newest of each
-//! task.
+//! The queue of task statuses to send to the managers. It keeps only the newest status of each
+//! task, and resends it until it is acknowledged.
 
 use parking_lot::{Mutex, MutexGuard};
 use shoal_model::codec;
@@ -8,7 +8,8 @@ use shoal_model::{TaskId, TaskStatus};
 use std::collections::BTreeMap;
 use tokio::sync::Notify;
 
-/// A batch is closed once it has this many encoded bytes, well below the longest frame of a worker.
+/// A batch is complete once it has this many encoded bytes, which is well below the maximum frame
+/// size for a worker.
 const BATCH_BYTES: usize = 512 << 10;
 
 #[derive(Debug, Default)]
@@ -70,7 +71,7 @@ impl Reports {
         self.wake.notify_one();
     }
 
-    /// Waits for something new. Cancel-safe.
+    /// Waits until there is a new status to send. Cancel-safe.
     pub(crate) async fn filled(&self) {
         self.wake.notified().await;
     }

@@ -1,7 +1,8 @@
 //! Waits until a new container takes connections at the ports of its routes.
 //!
-//! The ports are tried only until they are open. A program that is slow to accept under load must
-//! not leave the rotation for that, because its peers would get its load and follow it.
+//! The ports are probed only until they are first open. A program that is slow to accept under load
+//! must not be taken out of rotation for that, because its load would move to the other replicas
+//! and overload them too.
 
 use crate::runtime::{Finding, TaskRuntime};
 use shoal_model::ContainerId;
@@ -20,13 +21,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct RoutePorts {
     /// Returns [`shoal_model::Task::route_ports`], which the managers may change during the wait.
     pub(crate) current: Box<dyn Fn() -> Vec<u16> + Send + Sync>,
-    /// Whether all ports must be open. That is so when an update watches the task, because the
+    /// Whether all ports must be open. This is true while an update monitors the task, because the
     /// update can fail without harm. Otherwise one open port is enough, so that a mistake in one
-    /// route does not take the others down at the next restart.
+    /// route does not take down the other routes at the next restart.
     pub(crate) needs_all: bool,
 }
 
-/// Tells `conclude` after each attempt why the container is not ready, and at last that it is.
+/// Calls `conclude` after each attempt with the reason why the container is not ready, and finally
+/// to report that it is ready.
 pub(crate) async fn wait(
     runtime: Arc<dyn TaskRuntime>,
     id: ContainerId,
@@ -52,8 +54,8 @@ pub(crate) async fn wait(
 async fn why_closed(runtime: &dyn TaskRuntime, id: ContainerId, port: u16) -> Option<String> {
     let check = Check::Tcp { port };
     let probe = |kind| runtime.probe(id, kind, &check, CONNECT_TIMEOUT);
-    // Only a liveness probe tries loopback. It runs before the readiness probe, so that a port that
-    // opens between the two probes is not reported as listening only on loopback.
+    // Only the liveness probe tries loopback. Run it before the readiness probe, so that a port
+    // that opens between the two probes is not reported as listening only on loopback.
     if probe(ProbeKind::Liveness).await != Finding::Passed {
         return Some(format!("port {port} takes no connection"));
     }

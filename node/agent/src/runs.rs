@@ -33,8 +33,8 @@ pub(crate) fn describe(exit: &Exit) -> String {
 
 /// The status that a task starts with here.
 pub fn first_status(task: &Task, now: Timestamp) -> TaskStatus {
-    // An agent that has lost its records also gets the tasks that failed long ago. Those must not
-    // look like new failures.
+    // An agent that has lost its records is also sent the tasks that failed long ago. Keep their
+    // timestamps, so that they don't look like new failures.
     let at = if task.status.state.is_terminal() { task.status.at } else { now };
     TaskStatus { at, refusals: Vec::new(), ..task.status.clone() }
 }

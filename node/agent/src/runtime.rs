@@ -29,8 +29,8 @@ pub enum RuntimeError {
         /// The error with all its causes, for the user.
         reason: String,
     },
-    /// The container may not start on one of its volumes yet. That is no failure, however long it
-    /// lasts.
+    /// One of the container's volumes is not available to it yet. This is not a failure, however
+    /// long it lasts.
     #[error("{reason}")]
     Withheld {
         /// What the task waits for, for the user.
@@ -101,7 +101,7 @@ impl Running {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Listeners {
     pub tcp_ports: BTreeSet<u16>,
-    /// It has neither a TCP nor a UDP socket that waits for peers.
+    /// Whether the container has no listening TCP or UDP socket.
     pub is_empty: bool,
 }
 
@@ -167,7 +167,7 @@ pub enum Finding {
     Passed,
     /// The probe failed, for a reason that is shown to the user.
     Failed(String),
-    /// An HTTP probe failed with a status that servers give to a name that they don't know.
+    /// An HTTP probe failed with a status that servers return for an unknown host name.
     Refused(String),
     /// The probe could not be made, which says nothing about the program.
     Unknown(String),
@@ -176,17 +176,17 @@ pub enum Finding {
 /// Runs the containers of tasks.
 #[async_trait]
 pub trait TaskRuntime: Send + Sync + 'static {
-    /// Prepares for the container: gets the image, and checks that required volumes exist. May take
-    /// long; dropping the future gives up. `auth` is for the registry of the image, as clients send
-    /// it.
+    /// Prepares for creating the container: fetches the image, and checks that required volumes
+    /// exist. This may take a long time, and dropping the future cancels it. `auth` is the
+    /// credentials for the image's registry, in the format that clients send.
     async fn prepare(
         &self,
         task: &Task,
         auth: Option<&Redacted<String>>,
     ) -> Result<(), RuntimeError>;
 
-    /// Bytes of images that this node has received so far. All pulls count, since one may wait for
-    /// another's layers or for its turn.
+    /// Returns the image bytes that this node has received so far. All pulls are counted, because
+    /// one pull may be waiting for another pull's layers, or be queued behind it.
     fn pulled_bytes(&self) -> u64 {
         0
     }
@@ -201,9 +201,10 @@ pub trait TaskRuntime: Send + Sync + 'static {
         deadline: Option<u64>,
     ) -> Result<ContainerId, RuntimeError>;
 
-    /// Keeps the task's secrets and configs for its containers, unless it has these revisions
-    /// already. A running `container` gets the signals of a change, and a new one becomes their
-    /// owner. Returns whether the task has files now, perhaps from before.
+    /// Stores the task's secrets and configs for its containers, unless these revisions are already
+    /// stored. If `container` is running, it is sent the signals configured for a change. Otherwise
+    /// the files' ownership is set up for it. Returns whether the task has files now, which may be
+    /// from an earlier call.
     async fn put_files(
         &self,
         _task: &Task,
@@ -221,15 +222,15 @@ pub trait TaskRuntime: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Closes the cloud's metadata service to the tasks that have not asked for it, or opens it.
-    /// This applies to running tasks too, and lasts across restarts.
+    /// Blocks or unblocks access to the cloud metadata service for tasks that have not requested
+    /// it. This also applies to running tasks, and persists across restarts.
     async fn close_cloud_metadata(&self, _closed: bool) {}
 
     /// Starts the container.
     async fn start(&self, id: ContainerId) -> Result<Running, RuntimeError>;
 
-    /// Waits until a running container exits, its health differs from `known`, or it survives
-    /// another kill than `known_kill`. Dropping the future is harmless.
+    /// Waits until a running container exits, its health differs from `known`, or it survives an
+    /// out-of-memory kill other than `known_kill`. Dropping the future is harmless.
     async fn changed(
         &self,
         id: ContainerId,
@@ -237,7 +238,8 @@ pub trait TaskRuntime: Send + Sync + 'static {
         known_kill: Option<MemoryKill>,
     ) -> Result<ContainerChange, RuntimeError>;
 
-    /// Where a running container listens. `None` if that can't be read, as after its end.
+    /// Returns the sockets on which a running container listens. `None` if they can't be read, for
+    /// example after the container has exited.
     async fn listeners(&self, _running: &Running) -> Option<Listeners> {
         None
     }
@@ -277,7 +279,7 @@ pub trait TaskRuntime: Send + Sync + 'static {
         false
     }
 
-    /// The volume plugins that answer on this node. It does not wait for any.
+    /// Returns the volume plugins that are responding on this node, without waiting for any plugin.
     fn volume_plugins(&self) -> Vec<shoal_model::volume::VolumePlugin> {
         Vec::new()
     }

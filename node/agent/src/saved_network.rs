@@ -1,7 +1,8 @@
 //! The last network state, kept for the daemon's next start. Losing a save to a power cut does no
 //! harm.
 //!
-//! A large state is seldom written whole. In between, a second file has all changes since then.
+//! A large state is rarely written in full. Between full writes, a second file contains all changes
+//! since the last full write.
 
 use crate::disk::{AgentDisk, DiskError};
 use serde::{Serialize, de::DeserializeOwned};
@@ -17,13 +18,13 @@ const CHECKSUM_BYTES: usize = 8;
 pub struct SavedNetwork {
     whole: Arc<dyn AgentDisk>,
     changes: Arc<dyn AgentDisk>,
-    /// What `whole` is known to hold, with its checksum.
+    /// The state that the `whole` file is known to contain, with its checksum.
     base: Mutex<Option<(NetState, u64)>>,
     is_withheld: bool,
 }
 
 impl SavedNetwork {
-    /// Keeps the state on two disks, which `open` makes from a file's name.
+    /// Stores the state in two files. `open` returns the storage for a given file name.
     pub fn new(open: impl Fn(&str) -> Arc<dyn AgentDisk>) -> Self {
         Self {
             whole: open("network"),
@@ -33,14 +34,16 @@ impl SavedNetwork {
         }
     }
 
-    /// With `true`, the node has no networks until a leader sends them. That is for a machine that
-    /// may be a clone: WireGuard's peers would follow it, and send it the original's traffic.
+    /// If `is_withheld` is true, the saved state is not used, so the node has no networks until a
+    /// leader sends them. This is for a machine that may be a clone: WireGuard peers would switch
+    /// to the clone's address, and send it the original's traffic.
     #[must_use]
     pub fn withheld(self, is_withheld: bool) -> Self {
         Self { is_withheld, ..self }
     }
 
-    /// Writes the state. A state that can't be encoded can't have been received.
+    /// Writes the state. Encoding is not expected to fail, because the state was received in
+    /// encoded form.
     pub(crate) async fn save(&self, state: &NetState) -> Result<(), DiskError> {
         let mut base = self.base.lock().await;
         if let Some((before, checksum)) = &*base {
@@ -58,8 +61,8 @@ impl SavedNetwork {
         *base = None;
         let checksum = write(&*self.whole, state).await?;
         *base = Some((state.clone(), checksum));
-        // Saving an empty list replaces a file of changes that a power cut has damaged, which would
-        // otherwise spoil every later start.
+        // Saving an empty list overwrites a changes file that a power loss may have damaged. A
+        // damaged file would otherwise make the saved state unusable at every later start.
         self.save_changes(checksum, state, Vec::new()).await
     }
 
@@ -79,9 +82,9 @@ impl SavedNetwork {
             return None;
         }
         let (mut state, checksum) = read::<NetState>(&*self.whole).await.ok()??;
-        // Without its file of changes the state may be weeks old, and admit nodes that were removed
-        // since, so it is then not used. Changes that belong to another checksum are older than
-        // this state, and are ignored.
+        // Without its changes file, the state may be weeks old and admit nodes that have since been
+        // removed, so it is not used. Changes with a different base checksum are older than this
+        // state, and are ignored.
         let ((base, update), _) = read::<(u64, NetUpdate)>(&*self.changes).await.ok()??;
         if base == checksum {
             state.take(update, true);

@@ -6,14 +6,15 @@ use shoal_model::Task;
 use shoal_model::spec::MountKind;
 use shoal_model::volume::sharing::is_local_driver;
 
-/// Checks that the task's plugins are there, and that its shared volumes are what their mounts
-/// describe.
+/// Checks that the task's volume plugins are available, and that its shared volumes match what
+/// their mounts specify.
 ///
-/// The engine, like Docker's, takes an existing volume whatever options a mount has.
+/// The check is needed because the engine, like Docker's, reuses an existing volume regardless of
+/// the mount's options.
 pub(crate) async fn check(engine: &EngineHandle, task: &Task) -> Result<(), RuntimeError> {
     for mount in &task.spec.container.mounts {
         let MountKind::Volume { name, options, .. } = &mount.kind else { continue };
-        // A mount may leave it to the volume's record to name the plugin.
+        // A mount need not specify the plugin, in which case the volume's record determines it.
         let recorded = engine.volume_inspect(name).await.ok().map(|found| found.driver);
         let recorded = recorded.filter(|driver| !is_local_driver(driver));
         if let Some(plugin) = mount.plugin().or(recorded.as_deref()) {

@@ -1,8 +1,8 @@
 //! Keeps tasks from starting and stopping while it is not certain which of them has the right to a
 //! volume.
 //!
-//! After the cluster was recovered from a backup, the assignments are those of the past. They may
-//! list a task that has long been replaced, and lack the one that runs now.
+//! After the cluster is recovered from a backup, the assignments are out of date. They may list a
+//! task that was replaced long ago, and omit the task that is running now.
 
 use crate::reports::Reports;
 use crate::task::Assignment;
@@ -12,12 +12,12 @@ use shoal_model::{Task, TaskId};
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
 
-/// Whether the leader's word about this task is ignored for now.
+/// Whether the leader's assignment for this task is ignored for now.
 pub(crate) fn holds(standstill: &Standstill, task: &Task) -> bool {
     task.volumes.iter().any(|used| standstill.volumes.contains(&used.name))
 }
 
-/// Whether the task stays although a complete set does not list it.
+/// Whether the task is kept even though a complete set of assignments does not list it.
 pub(crate) fn keeps(standstill: &Standstill, task: &Task) -> bool {
     holds(standstill, task) || (standstill.keeps_unlisted && !task.volumes.is_empty())
 }
@@ -25,8 +25,8 @@ pub(crate) fn keeps(standstill: &Standstill, task: &Task) -> bool {
 /// Tells each task with volumes whether it must wait before it starts a container.
 ///
 /// A fenced task waits during a standstill, because its volume may have failed over while it was
-/// stopped. And any task waits for one on the same volume that the leader does not know, because no
-/// leader waits for that one's end.
+/// stopped. Any task also waits while its volume is in use by a task that the leader does not know,
+/// because no leader will wait for that unknown task to end.
 pub(crate) fn arrange(
     standstill: &Standstill,
     tasks: &BTreeMap<TaskId, watch::Sender<Assignment>>,

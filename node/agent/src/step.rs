@@ -48,7 +48,8 @@ impl Wanted {
     }
 }
 
-/// The assignment that counts after a node has `received` a task that it had as `known`.
+/// Merges a newly `received` assignment with the `known` assignment of the same task, and returns
+/// the assignment to use.
 ///
 /// A stop request is never undone: a new leader may not know yet that its predecessor sent it.
 pub fn merge_assignment(known: &Task, mut received: Task) -> Task {

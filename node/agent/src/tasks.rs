@@ -1,4 +1,5 @@
-//! All tasks of this node: takes assignments, keeps one loop per task, tracks the record on disk.
+//! Manages all tasks of this node: applies assignments, runs one loop per task, and keeps the
+//! record on disk up to date.
 
 use crate::disk::{AgentDisk, AgentRecord, TaskRecord, keeps_configs};
 use crate::lease::Grant;
@@ -30,8 +31,9 @@ use tracing::{error, info, warn};
 /// The wait before retrying a failed removal of a container.
 const DISCARD_RETRY: Duration = Duration::from_secs(2);
 
-/// How long a hello or a new description waits for the volumes, with heartbeats behind it. The
-/// engine does not answer while it creates or removes a volume, which can take minutes.
+/// How long a hello or a new description waits for the volume list. The wait is short because it
+/// delays heartbeats, and the engine does not respond while it creates or removes a volume, which
+/// can take minutes.
 const VOLUMES_WAIT_MAX: Duration = Duration::from_millis(300);
 
 /// The most volumes that a node reports. A longer list might not fit into the memory that a manager
@@ -66,8 +68,8 @@ impl StopCause {
     fn ends(self, task: &Task) -> bool {
         match self {
             Self::Daemon => is_always_replaced(task),
-            // The managers move an unfenced task on their own, and leave it here if no other node
-            // takes it.
+            // An unfenced task is not reported as ended. The managers reschedule it on their own,
+            // and leave it here if no other node can run it.
             Self::Machine => {
                 task.desired > TaskState::Running
                     || (task.on_partition == OnPartition::Stop && is_always_replaced(task))
@@ -76,7 +78,8 @@ impl StopCause {
     }
 }
 
-/// A message does not follow the previous one, so a complete set of assignments is needed again.
+/// The error for a message that does not follow the previous one. A complete set of assignments is
+/// then needed again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an assignment message applies to {applies_to}, this node is at {at}")]
 pub(crate) struct OutOfSync {
@@ -94,25 +97,29 @@ struct Inner {
     managers: Managers,
     tracker: TaskTracker,
     cancel: CancellationToken,
-    /// Ends the loops of the tasks, with the agent or before it.
+    /// Cancels the tasks' loops. It fires when the agent stops, or earlier.
     cancel_loops: CancellationToken,
 }
 
 #[derive(Default)]
 struct State {
     tasks: BTreeMap<TaskId, watch::Sender<Assignment>>,
-    /// Containers of tasks that no record names; kept until a complete set has come.
+    /// Containers of tasks that are not in the agent's record. They are kept until a complete set
+    /// of assignments has arrived.
     unclaimed: BTreeMap<TaskId, Vec<Found>>,
-    /// Names of all volumes that were here, or that tasks were to have, since the agent started.
+    /// The names of all volumes that existed on this node, or were assigned to its tasks, since the
+    /// agent started.
     volumes_seen: BTreeSet<String>,
-    /// For the registries of tasks' images; in memory only.
+    /// Registry credentials for each task's image. They are kept only in memory.
     credentials: BTreeMap<TaskId, Redacted<String>>,
     /// Secrets and configs that have arrived ahead of their tasks.
     files: BTreeMap<TaskId, Arc<TaskFiles>>,
-    /// Whether a container may still have the long deadline of the previous daemon's hold.
+    /// Whether a container may still have the extended fencing deadline that the previous daemon
+    /// obtained by announcing its restart.
     inherited_deadlines: bool,
     sequence: u64,
-    /// The tasks received so far of a complete set that spans several messages.
+    /// The tasks received so far, while a complete set of assignments is arriving in several
+    /// messages.
     gathering: Option<BTreeSet<TaskId>>,
     /// The standstill from the last complete set of assignments.
     standstill: Standstill,
@@ -196,16 +203,17 @@ impl Tasks {
         self.lock().inherited_deadlines = false;
     }
 
-    /// Takes the answer to a heartbeat that may have overtaken assignments. No task is replaced
-    /// while its node's lease lasts, so such a lease can go on. One that has ended must not begin
-    /// again, because that would start tasks which may run elsewhere by now.
+    /// Handles the response to a heartbeat that may have overtaken pending assignments. A lease
+    /// that is still valid is extended, because no task is replaced while its node's lease lasts.
+    /// An expired lease must not be renewed this way, because that would start tasks that may be
+    /// running elsewhere by now.
     pub(crate) async fn prolong_lease(&self, asked_at_ns: u64, fence_timeout: Duration) {
         let Shared { lease, clock, .. } = &*self.0.shared;
         if lease.is_alive(clock.boottime_ns()) {
             lease.renew(asked_at_ns, fence_timeout);
         } else if lease.grant().is_none() {
-            // This daemon has had no lease yet. The running containers live on the previous
-            // daemon's lease, so only their deadlines are extended.
+            // This daemon has had no lease yet. The running containers are still covered by the
+            // previous daemon's lease, so only their deadlines are extended.
             self.pass_deadline_on(Some(Grant::new(asked_at_ns, fence_timeout).kill_at_ns)).await;
         }
     }
@@ -237,7 +245,8 @@ impl Tasks {
         complete
     }
 
-    /// Passes each renewal of the lease on, in place of the tasks' loops.
+    /// Extends the containers' deadlines after each lease renewal. This takes over the job from the
+    /// tasks' loops.
     pub(crate) async fn keep_passing_lease_on(&self) -> Infallible {
         let mut renewals = self.0.shared.lease.subscribe();
         loop {
@@ -248,16 +257,17 @@ impl Tasks {
         }
     }
 
-    /// Ends the loops of all tasks, which would repair the containers that the daemon is about to
-    /// stop, and takes the tasks out of rotation.
+    /// Ends the loops of all tasks, and takes the tasks out of rotation. The loops would otherwise
+    /// restart the containers that the daemon is about to stop.
     pub(crate) fn abandon(&self) {
         self.0.cancel_loops.cancel();
         self.change_live_statuses(|_, status| status.ready = false);
     }
 
-    /// Reports the tasks that have no container in a phase that `may_run`, after [`Self::abandon`].
-    /// While the managers listen, a task ends if they are sure to replace it. Any other stays
-    /// alive, so that the next daemon can start it again without them.
+    /// After [`Self::abandon`], reports as stopped each task that has no container in a phase
+    /// accepted by `may_run`. A task is reported as ended only if the managers are reachable and
+    /// certain to replace it. Any other task stays active, so that the next daemon can restart it
+    /// without the managers.
     pub(crate) async fn report_stopped(
         &self,
         cause: StopCause,
@@ -335,7 +345,7 @@ impl Tasks {
         forgotten
     }
 
-    /// Prepares for a new session, whose first message starts a complete set.
+    /// Prepares for a new session, whose first message starts a complete set of assignments.
     pub(crate) fn begin_session(&self) {
         let mut state = self.lock();
         state.gathering = None;
@@ -395,8 +405,8 @@ impl Tasks {
         let id = task.id;
         let known = state.tasks.get(&id).map(|sender| sender.borrow().clone());
         if standstill::holds(&state.standstill, &task) {
-            // The new assignment may be outdated. A known task stays as it was, apart from getting
-            // back files that a reboot has removed.
+            // The new assignment may be outdated, so a known task keeps its previous assignment. It
+            // only receives its files again, in case a reboot has removed them.
             let Some(known) = known.as_ref().filter(|known| !known.forgotten) else { return };
             task = Task::clone(&known.task);
         }
@@ -482,8 +492,9 @@ impl Tasks {
         &self.0.managers
     }
 
-    /// The volumes on this node, or none if the engine is busy. The managers conclude nothing from
-    /// a volume that is left out, and the session's regular listing reports it later.
+    /// Returns the volumes on this node, or none if the engine is busy. That is safe: the managers
+    /// draw no conclusion from an omitted volume, and the session's periodic listing reports it
+    /// later.
     pub(crate) async fn volumes_unless_busy(&self) -> NodeVolumes {
         tokio::time::timeout(VOLUMES_WAIT_MAX, self.volumes()).await.unwrap_or_default()
     }
@@ -492,7 +503,8 @@ impl Tasks {
     pub(crate) async fn volumes(&self) -> NodeVolumes {
         let runtime = &self.0.shared.runtime;
         let now = self.0.shared.clock.now();
-        // With this order of the calls, a volume that is created in between counts as present.
+        // Query the removed volumes first, so that a volume that is created between the two calls
+        // counts as present.
         let known = async {
             let removed = runtime.removed_volumes(now).await?;
             let present: BTreeSet<_> = runtime.volumes().await?.into_iter().collect();
@@ -502,8 +514,8 @@ impl Tasks {
             Ok((removed, present)) => {
                 let mut state = self.lock();
                 state.volumes_seen.extend(present.iter().cloned());
-                // Only volumes that were reported before count. Anonymous ones come and go with
-                // their containers.
+                // Only volumes that were reported before are reported as removed, because anonymous
+                // volumes are constantly created and removed with their containers.
                 let removed = removed.into_iter().collect::<BTreeSet<_>>();
                 let is_shown =
                     |name: &String| state.volumes_seen.contains(name) && !present.contains(name);
@@ -550,7 +562,8 @@ impl Tasks {
         AgentRecord { tasks, managers, managers_as_of }
     }
 
-    /// Writes the record whenever something has changed, until cancelled; once more at the end.
+    /// Writes the record to disk whenever something has changed. When cancelled, writes it one last
+    /// time.
     pub(crate) async fn keep_on_disk(&self, disk: Arc<dyn AgentDisk>) {
         let mut managers = self.0.managers.subscribe();
         loop {
@@ -575,7 +588,7 @@ impl Tasks {
     }
 }
 
-/// Whether the task gets a successor however it ends, and that successor does not need this node.
+/// Whether the task is replaced no matter how it ends, by a successor that does not need this node.
 fn is_always_replaced(task: &Task) -> bool {
     let policy = &task.spec.restart;
     let restarts = policy.condition == RestartCondition::Any && policy.attempts_max().is_none();

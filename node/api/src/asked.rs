@@ -1,5 +1,5 @@
-//! What a request that its route has refused says about its object, outside of its path. No handler
-//! will read it.
+//! Extracts the target object from the query and body of a request that its route has refused. No
+//! handler will read such a request.
 
 use axum::body::{Body, to_bytes};
 use http::header::CONTENT_TYPE;
@@ -8,12 +8,13 @@ use serde_json::Value;
 use shoal_model::messages::netstate::STACK_LABEL;
 use std::time::Duration;
 
-/// Any login can have hundreds of requests refused at once, so a longer body is not looked at.
+/// The maximum body size that is examined. It is small because any logged-in user can have hundreds
+/// of requests refused at once.
 const BODY_BYTES_MAX: usize = 128 << 10;
-/// A refusal does not wait longer for the body of its request.
+/// How long a refusal waits for the body of its request.
 const BODY_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The caller's own words, which nothing has checked.
+/// Names taken from the caller's request. They have not been validated.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Asked {
     /// The name in the body.
@@ -45,7 +46,7 @@ async fn json(head: &Parts, body: Body) -> Option<Value> {
     serde_json::from_slice(&bytes.ok()?.ok()?).ok()
 }
 
-/// The first stack that a label in the JSON asks for.
+/// Returns the first stack that a label in the JSON specifies.
 fn labelled(json: &Value) -> Option<&str> {
     match json {
         Value::Object(fields) => {

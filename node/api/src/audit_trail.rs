@@ -1,5 +1,4 @@
-//! The audit record of one request, while the request is worked on. Only names get into it, and
-//! never a payload.
+//! The audit record of a request in progress. It contains only names, never a payload.
 
 use crate::caller::Caller;
 use crate::ops::AuditOps;
@@ -13,7 +12,8 @@ use shoal_model::{CredentialId, RecordedStack};
 use shoal_wire::v1::audit::{AuditKind, AuditOutcome, AuditVia};
 use std::sync::Arc;
 
-/// A handler's way to the record of its request. All methods do nothing while nothing is recorded.
+/// A handler's access to the audit record of its request. All methods do nothing if the request is
+/// not being recorded.
 #[derive(Clone, Default)]
 pub(crate) struct Trail {
     pub(crate) ops: Option<Arc<dyn AuditOps>>,
@@ -32,7 +32,7 @@ struct Draft {
     record: Record,
     /// Set from the request's beginning to its end.
     request: Option<RequestId>,
-    /// The object has its real name, and no longer the one in the path.
+    /// Whether the record has the object's real name, rather than the name or id from the path.
     is_named: bool,
     /// The request has failed, whatever its status says.
     has_failed: bool,
@@ -44,14 +44,15 @@ impl Trail {
         Self { ops: Some(ops), entry: None }
     }
 
-    /// The trail of a new request. `record` has what its route and path say.
+    /// Creates the trail of a new request. `record` contains what is known from its route and path.
     pub(crate) fn for_request(&self, caller: &Caller, noun: Noun, record: Record) -> Self {
         let draft = Mutex::new(Draft { record, ..Draft::default() });
         let entry = |ops| Arc::new(Entry { ops, caller: caller.clone(), noun, draft });
         Self { ops: self.ops.clone(), entry: self.ops.clone().map(entry) }
     }
 
-    /// Notes the beginning, so that the request has a record even if the daemon dies over it.
+    /// Records the start of the request, so that it is in the log even if the daemon dies while
+    /// handling it.
     pub(crate) async fn begin(&self) {
         let Some(entry) = &self.entry else { return };
         let record = entry.complete(&entry.draft.lock());
@@ -59,7 +60,7 @@ impl Trail {
         entry.draft.lock().request = Some(request);
     }
 
-    /// Writes the record. A reason that a handler has given goes before `reason`.
+    /// Writes the record. A reason set by a handler takes precedence over `reason`.
     pub(crate) fn end(&self, outcome: AuditOutcome, reason: Option<String>) {
         let Some(entry) = &self.entry else { return };
         let mut draft = entry.draft.lock();
@@ -81,7 +82,7 @@ impl Trail {
         });
     }
 
-    /// Says more exactly than the route what the request does.
+    /// Replaces the route's generic action with a more specific description of the request.
     pub(crate) fn action(&self, kind: AuditKind, words: &'static str) {
         self.amend(|draft| (draft.record.kind, draft.record.action) = (kind, words.to_owned()));
     }
@@ -119,8 +120,8 @@ impl Trail {
         });
     }
 
-    /// Whether the request names an object that exists, but not for its caller. If so, the record
-    /// gets that object's stack.
+    /// Whether the request refers to an object that exists but is hidden from the caller. If so,
+    /// that object's stack is added to the record.
     pub(crate) fn names_hidden_object(&self) -> bool {
         let Some(entry) = self
             .entry
@@ -142,7 +143,7 @@ impl Trail {
         self.entry.as_ref().is_some_and(|entry| entry.draft.lock().has_logged_in)
     }
 
-    /// Takes the object or the action from a request to the managers.
+    /// Fills in the record's object or action from a request to the managers.
     pub(crate) fn asks(&self, request: &ControlRequest) {
         use ControlRequest as Is;
         let Some(entry) = &self.entry else { return };
@@ -182,8 +183,8 @@ impl Trail {
         }
     }
 
-    /// Takes the object's real name from the first answer of the managers that has an object of the
-    /// route's kind.
+    /// Fills in the object's real name, from the first response of the managers that contains an
+    /// object of the route's kind.
     pub(crate) fn hears(&self, frames: &[ControlResponse]) {
         use ControlResponse as Frame;
         let entry = self.entry.as_ref().filter(|entry| !entry.draft.lock().is_named);
@@ -216,8 +217,8 @@ impl Trail {
 }
 
 impl Entry {
-    /// Names the object of a request that was refused before the managers' answer could. Clients
-    /// often send only an id.
+    /// Looks up the object's name for a request that was refused before a response from the
+    /// managers could supply it. Clients often send only an id.
     fn look_up(&self, draft: &mut Draft) {
         let record = &mut draft.record;
         let Some(text) = record.object.as_deref().filter(|_| !draft.is_named) else { return };
@@ -226,7 +227,7 @@ impl Entry {
         }
     }
 
-    /// The draft with the time and the caller.
+    /// Builds the final record by adding the time and the caller to the draft.
     fn complete(&self, draft: &Draft) -> Record {
         let caller = &self.caller;
         let via = match (caller.credential, caller.address) {

@@ -1,4 +1,5 @@
-//! Request bodies as types of the wire crate, and the places in them that errors and warnings name.
+//! Decodes request bodies into types of the wire crate, and tracks the field paths that errors and
+//! warnings refer to.
 
 use crate::error::{ApiError, ApiResult};
 use crate::request::read_json;
@@ -12,10 +13,10 @@ use shoal_wire::go;
 use std::fmt::Display;
 use std::sync::Arc;
 
-/// Most warnings about one body.
+/// The maximum number of warnings about one body.
 const WARNINGS_MAX: usize = 32;
 
-/// A JSON body, read by Go's rules, and the place that stands for all of it.
+/// A JSON body, decoded by Go's rules, and the `BodyPath` of its root.
 pub(crate) struct Typed<T>(pub(crate) T, pub(crate) BodyPath);
 
 impl<S: Sync, T: DeserializeOwned> FromRequest<S> for Typed<T> {
@@ -52,10 +53,10 @@ impl<T: DeserializeOwned> Typed<T> {
 /// The API that a body belongs to.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Dialect {
-    /// Unknown fields are ignored: every client's newest field is unknown to some daemon.
+    /// Docker's API. Unknown fields are ignored, because a client may be newer than the daemon.
     Docker(ApiVersion),
-    /// `/shoal/v1`. Unknown fields are refused: a newer client asks for something that would not
-    /// happen.
+    /// `/shoal/v1`. Unknown fields are rejected, because a newer client would otherwise request
+    /// something that silently does not happen.
     Shoal,
 }
 
@@ -98,7 +99,7 @@ impl Drop for Warnings {
     }
 }
 
-/// An object in a request's body.
+/// The location of an object within a request body, for errors and warnings.
 #[derive(Debug, Clone)]
 pub(crate) struct BodyPath {
     /// The path of the enclosing field. It is empty, or ends with a dot.
@@ -122,7 +123,7 @@ impl BodyPath {
         }
     }
 
-    /// Converts each item of the list `name`, which `read` gets with its place.
+    /// Converts each item of the list `name` with `read`, which receives the item and its path.
     pub(crate) fn each<T, U>(
         &self,
         name: &str,

@@ -12,8 +12,8 @@ use shoal_wire::v1::limit::{LIMIT_HEADER, Limit};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// What a route needs, and what a caller's socket or session allows, whatever its role. Each
-/// permission includes those before it.
+/// The permission level that a route requires, or that a caller's socket or session allows,
+/// independent of the caller's role. Each level includes the levels before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Permission {
     /// Lists and inspections, without anything that may hold a password.
@@ -35,14 +35,14 @@ impl Permission {
         }
     }
 
-    /// For a route that only admins may use. That is the right choice unless somebody has read its
-    /// whole handler.
+    /// For a route that only admins may use. Choose this unless the route's whole handler has been
+    /// reviewed for use by other roles.
     pub(crate) const fn admin(self) -> Needs {
         Needs { permission: self, audience: Audience::Role(Role::Admin) }
     }
 
-    /// For a route that the deployer of any stack may use. Whether the object is that deployer's is
-    /// decided later.
+    /// For a route that a deployer of any stack may use. Whether the object belongs to that
+    /// deployer's stacks is checked later.
     pub(crate) const fn deployer(self) -> Needs {
         Needs { permission: self, audience: Audience::Role(Role::Deployer) }
     }
@@ -69,7 +69,7 @@ impl Permission {
 pub(crate) enum Audience {
     Strangers,
     LoggedIn,
-    /// Whoever has at least this role in some stack.
+    /// Any caller who has at least this role in some stack.
     Role(Role),
 }
 
@@ -86,14 +86,14 @@ impl Audience {
     }
 }
 
-/// What a route asks of its caller. It is written as `Write.deployer()`.
+/// What a route requires of its caller. It is written as, for example, `Write.deployer()`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Needs {
     pub(crate) permission: Permission,
     pub(crate) audience: Audience,
 }
 
-/// All that a manager's tunnel may reach.
+/// The only resources that a manager's tunnel may access.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Confinement {
     /// The execs and files of this task.
@@ -101,7 +101,7 @@ pub(crate) enum Confinement {
     /// The execs and files of this task, for somebody who is not an admin: no exec may be
     /// privileged.
     UnprivilegedTask(TaskId),
-    /// Builds, and if there is a scope only those of its stack.
+    /// Builds. If a scope is given, only the builds of the scope's stack.
     Builds(Option<Arc<BuildScope>>),
 }
 
@@ -109,12 +109,13 @@ pub(crate) enum Confinement {
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     /// The user of a unix socket, or the common name of a client certificate. For a manager's
-    /// tunnel, the author there.
+    /// tunnel, the user who made the request at the manager.
     pub(crate) name: Arc<str>,
     pub(crate) permission: Permission,
-    /// The caller's roles. Whoever may use one of the daemon's own sockets is root.
+    /// The caller's roles. A caller who can use one of the daemon's own sockets is root.
     pub(crate) access: Arc<Access>,
-    /// What the caller has logged in with. Root and unauthenticated clients have nothing.
+    /// The credential that the caller logged in with. `None` for root and for unauthenticated
+    /// clients.
     pub(crate) credential: Option<CredentialId>,
     /// Who the caller is, as the provider of its login says.
     pub(crate) subject: Option<Arc<str>>,
@@ -124,9 +125,9 @@ pub(crate) struct Caller {
     pub(crate) address: Option<SocketAddr>,
     /// Set for a manager's tunnel.
     pub(crate) confinement: Option<Confinement>,
-    /// Narrows the confinement to what the manager has recorded.
+    /// Further restricts a tunnel to the purpose that the manager has recorded in its audit log.
     pub(crate) purpose: Option<Purpose>,
-    /// What the caller has given up for the present request.
+    /// The rights that the caller has voluntarily dropped for the current request.
     pub(crate) limit: Option<Limit>,
 }
 
@@ -178,8 +179,8 @@ impl Caller {
         self.credential.is_none() && !self.is_admin()
     }
 
-    /// The caller as the managers know it. An unauthenticated client is refused, because an actor
-    /// without a credential is root.
+    /// Returns the caller's identity for requests to the managers. Fails for an unauthenticated
+    /// client, because the managers treat an actor without a credential as root.
     pub(crate) fn actor(&self) -> ApiResult<Actor> {
         self.require_audience(Audience::LoggedIn)?;
         let name =
@@ -251,7 +252,8 @@ impl Caller {
         Err(ApiError::new(StatusCode::FORBIDDEN, message))
     }
 
-    /// Refuses the route `what`, which hands out secrets, if the caller has given those up.
+    /// Refuses the route `what`, which returns secrets, if the caller has dropped its right to read
+    /// secrets.
     pub(crate) fn require_secrets(&self, what: &str) -> ApiResult<()> {
         if self.limit.is_none() {
             return Ok(());

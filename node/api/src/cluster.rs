@@ -25,7 +25,7 @@ use shoal_wire::v1::ErrorCode;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Refuses, in Docker's words, requests that only a manager can answer.
+/// Refuses a request that only a manager can handle, with Docker's error message.
 pub(crate) fn require_manager(api: &Api) -> ApiResult<()> {
     let local = api.lifecycle.local();
     if local.control_available {
@@ -71,8 +71,8 @@ pub(crate) async fn ask<R: Request>(api: &Api, request: R) -> ApiResult<R::Respo
     if !only_looks(&request) {
         api.caller.require(Permission::Write, "this request")?;
     }
-    // The answer to `MayBuild` can cancel builds, so a deployer must not be able to hold it up. It
-    // therefore does not wait for a turn.
+    // The response to `MayBuild` can cancel builds, so a deployer must not be able to delay it.
+    // This request therefore bypasses the concurrency limit.
     let is_urgent = matches!(request, ControlRequest::MayBuild(_));
     // The first frame acknowledges a write, even if the stream breaks after it. So only lists are
     // read any further.
@@ -102,8 +102,8 @@ fn frames_of(
     }))
 }
 
-/// Asks as root, on behalf of somebody who is logging in. Only for requests that carry their own
-/// proof, or whose answer the caller does not get.
+/// Sends a request as root, on behalf of a client that is logging in. Use this only for requests
+/// that carry their own proof of identity, or whose response is not returned to the client.
 pub(crate) async fn ask_for_stranger<R: Request>(api: &Api, request: R) -> ApiResult<R::Response> {
     require_manager(api)?;
     // Acquiring fails only if the semaphore is closed, and nothing closes it.
@@ -127,9 +127,9 @@ pub(crate) async fn review(
     }
 }
 
-/// Whether the leader answers the request without a write, and without a look at the data of any
-/// secret. All other requests need the right to write, whichever route makes them. That includes
-/// every one that brings a spec along, because a spec is checked by running its templates.
+/// Whether the leader handles the request without writing, and without reading any secret's data.
+/// All other requests require write permission, whichever route sends them. That includes every
+/// request that contains a spec, because a spec is validated by running its templates.
 const fn only_looks(request: &ControlRequest) -> bool {
     use ControlRequest as Is;
     matches!(
@@ -210,8 +210,8 @@ pub(crate) async fn services(api: &Api) -> ApiResult<Vec<ServiceView>> {
     ask(api, ListServices).await
 }
 
-/// The names of the services that the caller sees. `None` if it sees all, and then the leader is
-/// not asked.
+/// Returns the names of the services that the caller may see. Returns `None`, without asking the
+/// leader, if the caller may see all services.
 pub(crate) async fn visible_service_names(api: &Api) -> ApiResult<Option<BTreeSet<String>>> {
     if api.caller.access.sees(None) {
         return Ok(None);

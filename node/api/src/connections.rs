@@ -1,8 +1,8 @@
 //! Bounds the connections of an HTTP server so that idle clients cannot lock others out.
 //!
-//! A full server closes the connection that has been idle longest. Fewer requests than connections
-//! are allowed, so there is always an idle one to close, and a client that cannot be served gets a
-//! 503 instead of silence.
+//! At the connection limit, the server closes the connection that has been idle longest. The limit
+//! on concurrent requests is lower than the limit on connections, so there is always an idle
+//! connection to close. A client that cannot be served gets a 503 instead of no response.
 
 use crate::error::{ApiError, ApiResult};
 use hyper::server::conn::http1;
@@ -18,7 +18,8 @@ use tokio_util::sync::CancellationToken;
 /// How long a connection may take to send its next request. Common client pools drop theirs after
 /// 90 s; closing sooner would race with their requests.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(120);
-/// Most HTTP connections at a time. Attached clients have left HTTP and do not count.
+/// The maximum number of concurrent HTTP connections. Attached clients no longer use HTTP, and are
+/// not counted.
 const CONNECTIONS_MAX: u64 = 4096;
 
 /// The most connections at a time under this process's limit of file descriptors. A connection

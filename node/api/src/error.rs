@@ -52,7 +52,7 @@ impl ApiError {
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
-    /// The state of the object or of this node forbids it for now.
+    /// The current state of the object or of this node does not allow the request.
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
@@ -103,7 +103,8 @@ pub(crate) fn with_v1_body(mut response: Response) -> Response {
 impl From<EngineError> for ApiError {
     fn from(err: EngineError) -> Self {
         let kind = match err {
-            // To clients, 503 says that the daemon or its cluster is away, not a registry.
+            // Clients take 503 to mean that the daemon or its cluster is unavailable, so an
+            // unavailable registry is reported as an internal error.
             EngineError::Image { kind: ErrorKind::Unavailable, .. } => ErrorKind::Internal,
             _ => err.kind(),
         };
@@ -144,8 +145,8 @@ impl ApiError {
 
 impl From<RpcError> for ApiError {
     fn from(err: RpcError) -> Self {
-        // As moby maps the codes of its managers, but for a stale version, which is a conflict and
-        // no fault of ours.
+        // This follows moby's mapping of its managers' error codes. The exception is a stale
+        // version, which is reported as a conflict because it is not a server error.
         let (status, code) = match err.code {
             Rpc::InvalidArgument => (StatusCode::BAD_REQUEST, ErrorCode::InvalidArgument),
             Rpc::FailedPrecondition => (StatusCode::BAD_REQUEST, ErrorCode::FailedPrecondition),

@@ -89,7 +89,7 @@ impl Feed {
     }
 }
 
-/// A shared place for one value. Response extensions must be cloneable.
+/// A shared slot for one value. It is needed because response extensions must be cloneable.
 pub(crate) struct Slot<T>(Arc<Mutex<Option<T>>>);
 
 impl<T> Slot<T> {

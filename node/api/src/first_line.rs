@@ -1,8 +1,8 @@
 //! Lets scripts write JSON into a URL as it is: `curl -g '…?filters={"status":["running"]}'`.
 //!
-//! Go's server takes the quotes, and hyper refuses them. They are escaped in the first line of a
-//! connection only: where a later request begins is known to hyper alone, and a body must never
-//! change.
+//! Go's server accepts unescaped quotes, but hyper rejects them. They are escaped only in the first
+//! line of a connection, because only hyper knows where a later request begins, and a body must
+//! never be modified.
 
 use std::io;
 use std::pin::Pin;
@@ -26,7 +26,8 @@ impl FirstLine {
         cx: &mut Context<'_>,
         out: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        // The bytes read must fit even if they are all quotes.
+        // Limit the read so that the bytes fit into `out` even if all of them are quotes that must
+        // be escaped.
         let free = READ_BYTES_MAX.min(out.remaining() / ESCAPED_QUOTE.len());
         self.ended |= free == 0;
         if self.ended {

@@ -38,8 +38,9 @@ pub struct OpenStreams {
 #[derive(Default)]
 pub(crate) struct Parking {
     pub(crate) stopping: CancellationToken,
-    /// Cancelled to release the sessions of attached clients. They are served until the last
-    /// request has ended, because a request may wait for the program that they are attached to.
+    /// Cancelled to release the sessions of attached clients. Those sessions are served until the
+    /// last request has ended, because a request may be waiting for the program that a session is
+    /// attached to.
     release: CancellationToken,
     sessions: TaskTracker,
     jobs: Mutex<Vec<Job>>,
@@ -59,7 +60,7 @@ impl OpenStreams {
             self.parking.sessions.close();
             self.parking.sessions.wait().await;
             let streams = std::mem::take(&mut *self.parking.jobs.lock());
-            // Execs come first: their output refers to them.
+            // Execs are handed over first, because their output streams refer to them.
             let execs = self.engine.release_execs().await.into_iter().map(Box::new).map(Job::Exec);
             let jobs: Vec<Job> = execs.chain(streams).collect();
             let mut fd_messages = Vec::new();
@@ -126,7 +127,8 @@ impl Unfinished {
         let Some(feed) = feed else {
             return response;
         };
-        // The router has measured the empty body that stood in for the feed.
+        // Remove the `Content-Length` that the router computed for the feed's empty placeholder
+        // body.
         response.headers_mut().remove(http::header::CONTENT_LENGTH);
         let body =
             futures_util::stream::unfold((feed, Arc::clone(self)), |(mut feed, this)| async move {

@@ -1,8 +1,8 @@
 //! Ends responses whose client has gone.
 //!
-//! A client that is gone is noticed when something is written to it. Logs, events and statistics
-//! may have nothing to write for days. Requests are never aborted: once begun, they succeed or fail
-//! as a whole.
+//! Normally, a disconnected client is noticed only when something is written to it. But logs,
+//! events and statistics may have nothing to write for days. Requests themselves are never aborted:
+//! once begun, they succeed or fail as a whole.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -13,8 +13,8 @@ use std::sync::Arc;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Gives a body of unknown length an end when the client at the other end of `socket` hangs up. One
-/// that only has nothing more to send is still there.
+/// Ends a body of unknown length when the client at the other end of `socket` hangs up. A client
+/// that has only closed its sending side still counts as connected.
 pub(crate) fn watch(response: Response, socket: &Arc<OwnedFd>) -> Response {
     if response.body().size_hint().exact().is_some() {
         return response;
@@ -33,10 +33,9 @@ pub(crate) fn watch(response: Response, socket: &Arc<OwnedFd>) -> Response {
 pub(crate) fn gone(
     socket: Arc<OwnedFd>,
 ) -> std::io::Result<impl Future<Output = std::io::Result<()>>> {
-    // Nothing is ever of priority on a unix socket, so that only the hang-up wakes us: it can't be
-    // left out.
-    // SAFETY: an owned descriptor behind a shared pointer is open, and the same one, for as long as
-    // the pointer lives.
+    // Register for priority data, which never occurs on a unix socket. The only wake-up is then the
+    // hang-up, which is always reported. SAFETY: an owned descriptor behind a shared pointer stays
+    // open, and stays the same descriptor, for as long as the pointer lives.
     let watched = unsafe { AsyncFd::register_with_interest(socket, Interest::PRIORITY) };
     let socket = watched.map_err(|err| err.into_parts().1)?;
     Ok(async move { socket.ready(Interest::PRIORITY).await.map(drop) })

@@ -25,7 +25,8 @@ use tokio::net::UnixStream;
 
 /// Bytes read from a client at a time.
 const INPUT_CHUNK_BYTES: usize = 32 * 1024;
-/// A WebSocket is not read while this much waits for its client: every ping adds an answer.
+/// Reading from a WebSocket pauses while this many bytes are queued for its client, because every
+/// ping read would queue another response.
 const UNSENT_BYTES_MAX: usize = 1 << 20;
 /// Docker's default keys to detach: ctrl-p, ctrl-q.
 const DETACH_KEYS_DEFAULT: &[u8] = &[16, 17];
@@ -41,12 +42,12 @@ const LINGER_MAX: Duration = Duration::from_secs(10);
 pub(crate) struct Client {
     upgrade: Option<OnUpgrade>,
     body: Body,
-    /// The answer to a WebSocket's key.
+    /// The value of `Sec-WebSocket-Accept`, computed from the client's WebSocket key.
     accept: Option<HeaderValue>,
 }
 
 impl Client {
-    /// Notes whether the client asked to leave HTTP.
+    /// Records whether the client requested a protocol upgrade.
     pub(crate) fn of(mut request: Request) -> Self {
         let asked = request.headers().contains_key(UPGRADE);
         let upgrade = asked.then(|| hyper::upgrade::on(&mut request));
@@ -67,8 +68,8 @@ impl Client {
         Self { upgrade, body: Body::empty(), accept: None }
     }
 
-    /// Joins the client and the container, and answers. Without an upgrade the answer's body is the
-    /// output, and the request's body the input.
+    /// Connects the client to the container's streams, and returns the response. Without an
+    /// upgrade, the response body carries the output, and the request body carries the input.
     pub(crate) fn join(
         self,
         api: &Api,
@@ -85,7 +86,7 @@ impl Client {
         let session =
             Box::new(Session { streams, keys, unsent: Bytes::new(), websocket, on_detach });
         let mut response = StatusCode::SWITCHING_PROTOCOLS.into_response();
-        // The connection runs the session.
+        // The connection handler takes the session from the response, and runs it.
         response.extensions_mut().insert(Slot::new((upgrade, session)));
         let headers = response.headers_mut();
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -115,7 +116,8 @@ fn plain(api: &Api, input: Body, streams: AttachStreams) -> Response {
         stdin.flush().await
     };
     // A request body can't be handed over to `shoal streams`, so the input ends when the daemon
-    // stops. The output ends then too, or the client would not notice the lost input.
+    // stops. The output is then ended too, because otherwise the client would not notice that its
+    // input is lost.
     shoal_spawn::spawn(api.stopping.clone().run_until_cancelled_owned(copy));
     let frames = output.into_stream().filter_map(move |chunk| {
         std::future::ready(chunk.ok().map(|chunk| frame(tty, chunk.stream, &[&chunk.bytes])))
@@ -187,8 +189,8 @@ impl Session {
                     0 => websocket.close(CloseReason::Normal),
                     len => self.typed(&buffer[..len]),
                 },
-                // Output is read to the last, or a program could wait for it while its input waits
-                // for the program.
+                // Keep reading the output to its end. Otherwise a program could block on writing
+                // output while its input is waiting for the program, which would deadlock.
                 chunk = output.next(), if queued == 0 => match chunk {
                     Some(chunk) => websocket.send(&chunk.map_err(std::io::Error::other)?.bytes),
                     None => {
@@ -210,8 +212,8 @@ impl Session {
                 let socket = reader.as_ref().as_fd().try_clone_to_owned()?;
                 tokio::select! {
                     () = feed(&mut reader, stdin, keys) => {}
-                    // Feeding blocks if the program reads no input, so a hang-up is watched for
-                    // too. Otherwise the session would outlive its client.
+                    // Writing the input blocks if the program does not read it, so also watch for a
+                    // hang-up. Otherwise the session would outlive its client.
                     lingered = linger_after_hangup(socket), if !is_exec => return lingered,
                 }
             }
@@ -247,8 +249,8 @@ impl Session {
     }
 }
 
-/// Returns a while after the client has hung up, so that a program can still take the input that it
-/// has left.
+/// Returns a short time after the client has hung up, so that the program can still read the
+/// client's remaining input.
 async fn linger_after_hangup(socket: std::os::fd::OwnedFd) -> std::io::Result<()> {
     crate::hangup::gone(socket.into())?.await?;
     tokio::time::sleep(LINGER_MAX).await;
@@ -261,7 +263,8 @@ async fn linger_after_hangup(socket: std::os::fd::OwnedFd) -> std::io::Result<()
 async fn headers_read(socket: &UnixStream) {
     let start = tokio::time::Instant::now();
     while has_unread_output(socket) && start.elapsed() < HEADERS_UNREAD_MAX {
-        // No event reports an empty queue. The timer rounds up to its next millisecond.
+        // No event signals that the send queue is empty, so poll it. Yield rather than sleep at
+        // first, because the timer rounds up to the next millisecond.
         if start.elapsed() < HEADERS_UNREAD_USUAL {
             std::thread::yield_now();
             tokio::task::yield_now().await;
@@ -321,7 +324,7 @@ impl DetachKeys {
         if tty { self } else { Self::none() }
     }
 
-    /// The keys that a client has chosen, as Go writes bytes.
+    /// Encodes the client's detach keys in base64, as Go encodes byte slices in JSON.
     pub(crate) fn base64(text: &str) -> String {
         let keys: Vec<u8> = text.split(',').filter_map(parse_key).collect();
         base64::engine::general_purpose::STANDARD.encode(keys)

@@ -30,8 +30,8 @@ fn respond(body: serde_json::Result<Vec<u8>>) -> Response {
     }
 }
 
-/// The answer of a route for which Docker sends no body. Warnings get one, which Docker's clients
-/// ignore.
+/// The response for a route for which Docker sends no body. If there are warnings, they are sent in
+/// a body, which Docker's clients ignore.
 pub(crate) fn done(warnings: Vec<String>) -> Response {
     if warnings.is_empty() {
         return http::StatusCode::OK.into_response();

@@ -29,13 +29,13 @@
 //!
 //! # Invariants
 //!
-//! * Every route has a permission. A caller that may not write can send the managers only the
+//! * Every route has a permission. A caller without write permission can send the managers only the
 //!   requests that `cluster` lists, and none of those reads the data of a secret.
-//! * Every route names who may use it. Only an admin's request gets the engine from `Api::engine`.
-//!   A handler that is open to other roles, and asks the engine or a node, keeps the answer to the
-//!   stacks that the leader has recorded.
-//! * A field of Docker's API is either honoured or refused by name. Any other field is ignored, and
-//!   the answer says so.
+//! * Every route declares who may use it. `Api::engine` returns the engine only for an admin's
+//!   request. If a handler is open to other roles and queries the engine or a node, it restricts
+//!   the response by the stack membership that the leader has recorded.
+//! * A field of Docker's API is either honoured, or rejected with an error that names it. Any other
+//!   field is ignored, and the response says so.
 //! * Whatever a read returns can be written back.
 //! * An answer has the form of the API version that the request asked for.
 //! * A tunnel reaches only the execs, files and ports of one task. A tunnel that breaks never looks

@@ -62,7 +62,7 @@ impl MetricsServer {
     /// Binds the address.
     ///
     /// # Errors
-    /// When the kernel refuses it.
+    /// Fails if the kernel refuses to bind the address.
     pub async fn bind(
         addr: SocketAddr,
         status: Arc<dyn StatusOps>,

@@ -1,5 +1,5 @@
-//! The API's interfaces to the daemon. The daemon implements them all, and tests stand in for a
-//! cluster with their own.
+//! The API's interfaces to the daemon. The daemon implements all of them, and tests use their own
+//! implementations to simulate a cluster.
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
@@ -53,7 +53,7 @@ impl LocalState {
     }
 }
 
-/// This node's place in a cluster.
+/// This node's cluster membership and role.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LocalNode {
     /// Whether the node belongs to a cluster.
@@ -126,20 +126,20 @@ pub struct StateRepository {
 #[derive(Debug)]
 pub struct ImagePush {
     pub digest: Digest,
-    /// The name of each node, and the bytes that it lacked.
+    /// For each node, its name and the number of image bytes that it lacked.
     pub nodes: Vec<(String, Result<u64, RpcError>)>,
 }
 
 /// The node's membership: it founds, joins, leaves and recovers a cluster.
 #[async_trait]
 pub trait LifecycleOps: Send + Sync + 'static {
-    /// Where this node stands now. Called on many requests: it must be cheap.
+    /// Returns this node's current membership state. Many requests call this, so it must be cheap.
     fn local(&self) -> LocalNode;
 
     /// Waits, for a bounded time, while a daemon that has just started returns to its cluster.
     async fn resumed(&self) {}
 
-    /// Makes a cluster of this node. The API has checked that the node is in none.
+    /// Creates a new cluster with this node. The API has checked that the node is not in a cluster.
     async fn init(&self, options: InitOptions) -> Result<NodeId, RpcError>;
 
     /// Joins a cluster. The API has checked that the node is in none.
@@ -148,19 +148,20 @@ pub trait LifecycleOps: Send + Sync + 'static {
     /// Leaves the cluster; a manager only with `force`.
     async fn leave(&self, force: bool) -> Result<(), RpcError>;
 
-    /// Opens the keys of a locked manager.
+    /// Decrypts the keys of a locked manager.
     async fn unlock(&self, key: UnlockKey) -> Result<(), RpcError>;
 
-    /// Returns once this manager's keys are sealed as the cluster wants.
+    /// Returns once this manager's keys are sealed according to the cluster's settings.
     async fn settle_keys(&self) -> Result<(), RpcError>;
 
     /// Summarizes the state that `ForceNewCluster` would keep.
     async fn preview_new_cluster(&self) -> Result<StateSummary, RpcError>;
 
-    /// The cluster's state, sealed with `key`. Without a quorum it takes `force`.
+    /// Returns the cluster's state, sealed with `key`. Without a quorum, `force` is required.
     async fn backup(&self, key: UnlockKey, force: bool) -> Result<Vec<u8>, RpcError>;
 
-    /// Checks a backup. With `options`, makes this node the only manager of the cluster in it.
+    /// Validates a backup. If `options` are given, also restores the cluster from it, with this
+    /// node as the only manager.
     async fn restore(
         &self,
         backup: Vec<u8>,
@@ -179,7 +180,7 @@ pub trait LifecycleOps: Send + Sync + 'static {
     fn join_token(&self, cluster: &Cluster, role: NodeRole) -> String;
 }
 
-/// The way to the managers, and to the nodes.
+/// Sends requests to the managers and to other nodes.
 #[async_trait]
 pub trait ControlOps: Send + Sync + 'static {
     /// Asks the managers on behalf of `actor`, whom the store records as the author of any change.
@@ -194,8 +195,8 @@ pub trait ControlOps: Send + Sync + 'static {
     /// request.
     fn authenticate(&self, digest: &CredentialDigest) -> Result<Authenticated, LoginRefusal>;
 
-    /// Ends once `login` no longer holds: it has expired, was removed or has lost a role, or this
-    /// manager can't tell.
+    /// Completes once `login` is no longer valid: it has expired, was removed or has lost a role,
+    /// or this manager can no longer verify it.
     fn login_ended(&self, login: Authenticated) -> futures_util::future::BoxFuture<'static, ()>;
 
     /// Watches the store of this node's manager, as far as `actor` may see it.
@@ -209,14 +210,15 @@ pub trait ControlOps: Send + Sync + 'static {
     /// there are none.
     fn known_nodes(&self) -> Vec<Node>;
 
-    /// The way to ask nodes. A node without a manager can only ask itself.
+    /// Returns the handle for querying nodes. A node without a manager can query only itself.
     fn nodes(&self) -> Nodes;
 }
 
 /// The images of the cluster.
 #[async_trait]
 pub trait ImageOps: Send + Sync + 'static {
-    /// The image that a service with this name would run. `None`: only the registry can tell.
+    /// Resolves an image name to the image that a service would run. `None` if only the registry
+    /// can resolve it.
     async fn resolve_image(
         &self,
         name: Reference,
@@ -230,8 +232,8 @@ pub trait ImageOps: Send + Sync + 'static {
     /// manager. It is listed as `name` with that digest.
     async fn collect_image(&self, name: Reference, manifest: Digest) -> Result<(), RpcError>;
 
-    /// The images and volumes of this node that services need. It also answers while the managers
-    /// are away.
+    /// Returns the images and volumes on this node that services need. This also works while the
+    /// managers are unreachable.
     async fn needs(&self) -> Result<Needs, RpcError>;
 
     /// Whether the images of a service would survive the loss of a node.
@@ -244,11 +246,12 @@ pub trait StatusOps: Send + Sync + 'static {
     /// The configuration in force.
     fn settings(&self) -> Arc<crate::settings::DaemonSettings>;
 
-    /// What is wrong: in the cluster if this node runs a manager, and else on this machine. It
-    /// covers only the stacks that `access` sees.
+    /// Returns the current problems: those of the cluster if this node runs a manager, otherwise
+    /// those of this machine. It covers only the stacks that `access` may see.
     async fn status(&self, access: &Access) -> Result<shoal_wire::v1::status::Status, RpcError>;
 
-    /// Ends once [`Self::status`] may have other conditions or another leader than at this call.
+    /// Completes once the conditions or the leader in [`Self::status`] may have changed since this
+    /// call.
     fn status_changed(&self) -> futures_util::future::BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }
@@ -257,7 +260,8 @@ pub trait StatusOps: Send + Sync + 'static {
     async fn metrics(&self) -> String;
 }
 
-/// This node's audit log, and what its manager's own copy of the store says. No method waits.
+/// Access to this node's audit log, and to lookups in its manager's local copy of the store. No
+/// method blocks.
 pub trait AuditOps: Send + Sync + 'static {
     fn log(&self) -> &AuditLog;
 
@@ -274,14 +278,14 @@ pub trait AuditOps: Send + Sync + 'static {
     /// A network that a request names only by its id.
     fn network(&self, id: NetworkId) -> Option<Arc<Network>>;
 
-    /// The object that a request means by a name, an id or the beginning of one, whoever may see
-    /// it.
+    /// Finds the object that a request refers to by name, id or id prefix, regardless of who may
+    /// see it.
     fn find(&self, noun: Noun, text: &str) -> Option<Named>;
 
     /// The name of the identity that has this credential, even if it has expired.
     fn owner(&self, digest: &CredentialDigest) -> Option<String>;
 
-    /// The stack of the service, network, volume, secret, config or stack with this name or whole
-    /// id, or of that service's task. The outer `None` is for a name that nothing has.
+    /// Returns the stack of the service, network, volume, secret, config or stack with this name or
+    /// full id, or of that service's task. The outer `None` means that no such object exists.
     fn stack_of(&self, name: &str) -> Option<Option<String>>;
 }

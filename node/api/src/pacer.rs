@@ -1,7 +1,8 @@
 //! Limits all streams of one identity to a quarter of a CPU in total.
 //!
-//! They compute one after the other, and never on the runtime's threads, which answer admins and
-//! send the node's heartbeats. A stream that waits, for news or for its client, holds no turn.
+//! An identity's streams take turns to compute, and never run on the runtime's threads, which serve
+//! admins and send the node's heartbeats. A stream does not hold its turn while it waits for new
+//! data or for its client.
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -12,16 +13,16 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// An identity's streams rest this many times as long as they have computed.
+/// After computing, an identity's streams pause for this multiple of the time that they computed.
 const REST_FACTOR: u32 = 3;
-/// Shorter rests are saved up, because a timer would round each of them up.
+/// Pauses shorter than this are accumulated, because a timer would round each of them up.
 const REST_MIN: Duration = Duration::from_millis(10);
 /// Once a stream has produced this many bytes in one turn, or has computed for `TURN_TIME_MAX`, it
-/// begins no further piece in that turn.
+/// starts no further chunk in that turn.
 const TURN_BYTES_MAX: usize = 64 << 10;
 const TURN_TIME_MAX: Duration = Duration::from_millis(10);
 
-/// Has one turn for each identity. Clones share the turns.
+/// Allows one stream of each identity to compute at a time. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Pacer(Arc<Semaphores<Arc<str>>>);
 
@@ -30,7 +31,7 @@ impl Pacer {
         Self(Arc::new(Semaphores::new(1)))
     }
 
-    /// The same pieces as `body` has, computed in the turns of `identity`.
+    /// Returns the same chunks as `body`, but computes them only during the turns of `identity`.
     pub(crate) fn pace(
         &self,
         identity: Arc<str>,
@@ -101,7 +102,7 @@ impl PacedStream {
     }
 
     /// Releases the turn after a pause that is proportional to `cost`. The pause runs in a spawned
-    /// task, so it neither delays the computed pieces nor ends when the client leaves.
+    /// task, so it neither delays the computed chunks nor ends when the client disconnects.
     fn end_turn(&mut self, turn: Permit, cost: Duration) {
         self.rest_owed += cost * REST_FACTOR;
         if self.rest_owed >= REST_MIN {
@@ -123,7 +124,8 @@ impl Wake for Woken {
     }
 }
 
-/// The CPU time of this thread. By the wall clock, a stream would pay for a busy machine.
+/// Returns this thread's CPU time. With wall-clock time, a stream would be charged for the load of
+/// a busy machine.
 fn thread_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Finds the secret of a repository, and a node that reads it.
+//! Finds a backup repository's credentials secret, and a node that can read the repository.
 
 use crate::cluster::{self, ask};
 use crate::convert::volume;
@@ -18,12 +18,12 @@ use shoal_model::volume::{DataSource, VolumePolicy};
 use shoal_model::{Node, NodeId, NodeState, ServiceSpec, Volume};
 use shoal_queries::questions::ListBackups;
 
-/// Nodes that are asked to read a repository, one after the other.
+/// The maximum number of nodes that are tried, one after the other, for reading a repository.
 const READERS_MAX: usize = 3;
 /// The most lists of backups that are read at once. Each is a run of restic.
 pub(crate) const LISTS_AT_ONCE_MAX: usize = 4;
-/// The most rounds of sending one request to the leader. It asks for all lists of backups at once,
-/// and again only if the cluster has changed.
+/// The maximum number of times that one request is sent to the leader. The leader asks for all
+/// backup lists that it needs at once, and asks again only if the cluster has changed.
 const ROUNDS_MAX: usize = 3;
 
 /// The lists of backups that the leader has asked for, in its answers to one request.
@@ -54,8 +54,8 @@ impl BackupSearch {
     }
 }
 
-/// Fails if the leader finds that a service would begin with an empty volume that has backups.
-/// Returns its warnings.
+/// Fails if the leader finds that a service would start with an empty volume although backups of
+/// that volume exist. Otherwise returns the leader's warnings.
 pub(crate) async fn review_new_volumes(api: &Api, spec: &ServiceSpec) -> ApiResult<Vec<String>> {
     if spec.volumes.values().all(|policy| policy.backup.is_none()) {
         return Ok(Vec::new());
@@ -70,9 +70,9 @@ pub(crate) async fn review_new_volumes(api: &Api, spec: &ServiceSpec) -> ApiResu
     }
 }
 
-/// The repository at `location`. Without a `secret` it has the one that the cluster opens it with,
-/// if there is one, and preferably that of the volume with this `name`. A repository that the
-/// cluster does not use gets that volume's secret too.
+/// Returns the repository at `location`. If no `secret` is given, uses the secret with which the
+/// cluster already opens that repository, preferring the secret of the volume called `name`. If the
+/// cluster does not use the repository, falls back to that volume's secret.
 pub(crate) async fn named(
     api: &Api,
     location: String,
@@ -112,8 +112,8 @@ fn restored_from(volume: &Volume) -> Option<&Repository> {
     }
 }
 
-/// The backups in a part of a repository, the oldest first. `reader` is the node that the user has
-/// named.
+/// Lists the backups in a part of a repository, oldest first. `reader` is the node that the user
+/// has chosen to read it.
 pub(crate) async fn list(
     api: &Api,
     key: &ListKey,
@@ -148,7 +148,7 @@ async fn look_up_one(api: &Api, lookup: Lookup) -> (String, Result<Vec<ListedBac
         RepositoryLocation::parse(&key.repository.location),
         Ok(RepositoryLocation::Directory(_))
     );
-    // Another node may have the directory.
+    // The repository's directory may exist on another node.
     if is_directory && answer.as_ref().is_err_and(|err| err.code == ErrorCode::NotFound) {
         let other = on_a_reader(api, &key, None, |id| nodes.ask(Some(id), &question)).await;
         answer = other.or(answer);
@@ -156,8 +156,8 @@ async fn look_up_one(api: &Api, lookup: Lookup) -> (String, Result<Vec<ListedBac
     (key.volume.unwrap_or_default(), answer)
 }
 
-/// Several stacks may share a repository. So a deployer reads only the part of one of its volumes,
-/// which may also be one that a service of its own declares, and that does not exist yet.
+/// Several stacks may share a repository, so a deployer may read only the backups of its own
+/// volumes. That includes a volume that one of its services declares but that does not exist yet.
 async fn require_own_part(api: &Api, key: &ListKey) -> ApiResult<()> {
     if api.caller.is_admin() {
         return Ok(());
@@ -181,8 +181,8 @@ async fn require_own_part(api: &Api, key: &ListKey) -> ApiResult<()> {
     }
 }
 
-/// Lets one node after the other try to `read` the repository. If all fail, the error is that of
-/// the likeliest.
+/// Tries to `read` the repository on one node after another. If all fail, returns the error from
+/// the node that was most likely to succeed.
 pub(crate) async fn on_a_reader<T, F: Future<Output = Result<T, RpcError>>>(
     api: &Api,
     key: &ListKey,
@@ -214,11 +214,11 @@ pub(crate) async fn on_a_reader<T, F: Future<Output = Result<T, RpcError>>>(
     Err(failure.unwrap_or_else(none).into())
 }
 
-/// Keeps the nodes to ask, the likeliest first: one that backs up to the repository has the
-/// directory.
+/// Filters and sorts the nodes to try, most promising first. A node that backs up to the repository
+/// is known to have its directory.
 ///
-/// A reader gets the credentials. So another worker is asked only if none of those nodes and no
-/// manager has the programs.
+/// The reading node receives the repository's credentials. So other workers are used only if no
+/// manager and no node that uses the repository has the required programs.
 fn keep_readers(nodes: &mut Vec<Node>, key: &ListKey, volumes: &[Volume], own: Option<NodeId>) {
     let location = &key.repository.location;
     let uses = |volume: &&Volume| {
@@ -232,8 +232,8 @@ fn keep_readers(nodes: &mut Vec<Node>, key: &ListKey, volumes: &[Volume], own: O
     let needs_others = !nodes.iter().any(|node| is_trusted(node) && is_able(node));
     nodes.retain(|node| is_trusted(node) || (needs_others && is_able(node)));
     nodes.sort_by_cached_key(|node| {
-        // A node that reports no programs runs a version that does not list the instants of
-        // backups, so newer nodes are preferred.
+        // A node that reports no programs runs an older version, which does not list which backups
+        // were captured at the same instant. So newer nodes are preferred.
         let is_old = node
             .description
             .as_ref()

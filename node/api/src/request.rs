@@ -61,7 +61,8 @@ impl Params {
         self.get(name).unwrap_or_default().to_owned()
     }
 
-    /// A switch as Docker reads it: everything but `0`, `no`, `false`, `none` and nothing is on.
+    /// Reads a boolean parameter as Docker does: it is true unless it is `0`, `no`, `false`,
+    /// `none`, empty or absent.
     pub(crate) fn flag(&self, name: &str) -> bool {
         self.get(name).is_some_and(|value| {
             !matches!(
@@ -71,7 +72,7 @@ impl Params {
         })
     }
 
-    /// A switch that is on unless it is switched off.
+    /// Reads a boolean parameter, and returns `default` if it is absent or empty.
     pub(crate) fn flag_or(&self, name: &str, default: bool) -> bool {
         match self.get(name) {
             None => default,
@@ -119,7 +120,8 @@ impl Params {
         let (filters, unknown): (Filters, Filters) =
             self.all_filters()?.into_iter().partition(|(key, _)| known.contains(&key.as_str()));
         if !unknown.is_empty() {
-            // A reader chooses these keys, and must not be able to fill the log with them.
+            // A read-only caller chooses these keys, and must not be able to flood the log with
+            // them. So they are logged only at debug level.
             tracing::debug!(filters = ?unknown.keys(), "unknown filters were ignored");
         }
         Ok(filters)
@@ -179,7 +181,8 @@ pub(crate) async fn read_json(head: &Parts, body: axum::body::Body) -> ApiResult
     parse_json(&String::from_utf8_lossy(&bytes))
 }
 
-/// Clients put a container's name into paths as they have read it: with a slash before it.
+/// Removes the leading slash from a container name in the path. Clients read names with that slash,
+/// and put them into paths unchanged.
 pub(crate) fn drop_slash_of_name(uri: &mut http::Uri) {
     let rest = uri.path_and_query().and_then(|path| path.as_str().strip_prefix("/containers//"));
     if let Some(Ok(plain)) = rest.map(|rest| format!("/containers/{rest}").parse()) {
@@ -209,7 +212,7 @@ fn parse_json(text: &str) -> ApiResult<Value> {
     }
 }
 
-/// Words a syntax error as Go's decoder does, and adds its place.
+/// Formats a syntax error as Go's decoder does, and adds its position.
 fn syntax_error(text: &str, err: &serde_json::Error) -> ApiError {
     const PLACES: [(&str, &str); 5] = [
         ("key must be", "looking for beginning of object key string"),

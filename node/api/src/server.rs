@@ -32,7 +32,8 @@ use tokio_util::task::TaskTracker;
 /// The most connections to the read-only socket. The limit is separate, so that its clients can't
 /// lock others out.
 const READER_CONNECTIONS_MAX: usize = 256;
-/// How long a stopping server waits for requests in progress. A `stop` with the default grace fits.
+/// How long a stopping server waits for requests in progress. This is long enough for a `stop` with
+/// the default grace period.
 const DRAIN_MAX: Duration = Duration::from_secs(11);
 
 /// A server's settings and dependencies.
@@ -120,7 +121,7 @@ impl ApiServer {
         Self { port: Some(port), ..self }
     }
 
-    /// Serves until `stop` is cancelled; then returns the streams that can carry on.
+    /// Serves until `stop` is cancelled, and then returns the open streams that can be handed over.
     pub fn serve(self, stop: CancellationToken) -> BoxFuture<'static, OpenStreams> {
         Box::pin(self.run(stop))
     }
@@ -208,8 +209,8 @@ impl Serving {
     }
 }
 
-/// Looks at the first bytes: no method of HTTP/1 starts like the preface of HTTP/2. `None`: none
-/// came.
+/// Peeks at the first bytes to detect HTTP/2. No HTTP/1 method starts like the HTTP/2 preface.
+/// Returns `None` if no bytes arrived.
 async fn is_http2(
     stream: &UnixStream,
     admitted: &Connection,

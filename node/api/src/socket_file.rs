@@ -56,8 +56,8 @@ impl SocketFile {
         ))
     }
 
-    /// Has a `socket-keeper` hold the socket from now on, so that it survives a crash of this
-    /// daemon. A failure is logged.
+    /// Hands the socket to a `socket-keeper` process, so that it survives a crash of this daemon. A
+    /// failure is logged.
     pub fn keep(&mut self) {
         let file = self.file.clone();
         let inherited = self.inherited.take();
@@ -75,15 +75,15 @@ impl SocketFile {
         })));
     }
 
-    /// Says whether a container may have the file mounted. If so, dropping this leaves the socket
-    /// to its `socket-keeper`; if not, the `socket-keeper` ends. At first only a socket of the
-    /// previous daemon counts as needed.
+    /// Sets whether a container may have the socket file mounted. If so, dropping this value leaves
+    /// the socket with its `socket-keeper`. If not, the `socket-keeper` exits. Initially, only a
+    /// socket inherited from the previous daemon counts as needed.
     pub fn set_needed(&mut self, needed: bool) {
         self.needed = needed;
     }
 
-    /// Whether the `source` of a bind mount now leads to this socket, while the file at `mounted`
-    /// is another socket.
+    /// Whether a bind mount is stale: its `source` now refers to this socket, but the file at
+    /// `mounted` is a different socket.
     pub fn has_replaced(&self, source: &Path, mounted: &Path) -> bool {
         let is_own = |file: &std::fs::Metadata| file.ino() == self.file.inode;
         mounted.symlink_metadata().is_ok_and(|file| file.file_type().is_socket() && !is_own(&file))
@@ -122,8 +122,8 @@ async fn replace_keepers(
     }
 }
 
-/// A bind mount of a missing socket leaves an empty directory in its place. A file with data is
-/// never replaced.
+/// Frees the socket's path. Bind-mounting a missing socket leaves an empty directory at that path.
+/// A file that contains data is never replaced.
 fn make_space(socket: &Path) -> io::Result<()> {
     match socket.symlink_metadata().map(|file| file.file_type()) {
         Ok(kind) if kind.is_dir() => std::fs::remove_dir(socket),

@@ -1,9 +1,9 @@
 //! `shoal socket-keeper`: holds a listening socket of the API from one daemon to the next.
 //!
-//! A bind mount refers to one inode, and no process can bind a socket to an existing inode. A
-//! container that has the socket mounted therefore reaches the next daemon only if the socket stays
-//! open. `socket-keeper` serves no request. Its protocol and file names are frozen;
-//! docs/explanations/shim-and-netd.md has them.
+//! A bind mount refers to one inode, and no process can bind a socket to an existing inode. So a
+//! container that has the socket mounted can reach the next daemon only if the socket stays open.
+//! `socket-keeper` serves no requests. Its protocol and file names are frozen, and are documented
+//! in docs/explanations/shim-and-netd.md.
 
 use crate::refusal::Refusals;
 use futures_util::StreamExt as _;
@@ -22,8 +22,8 @@ use std::time::Duration;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{UnixListener, UnixStream};
 
-/// How long clients wait for the next daemon after one has ended. A restart fits; afterwards they
-/// get an error at once.
+/// How long clients wait for the next daemon after a daemon has exited. This is long enough for a
+/// restart. After this time, clients get an error immediately.
 const RESTART_WAIT: Duration = Duration::from_secs(5);
 /// How long a starting daemon waits for `socket-keeper`'s answer.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -50,9 +50,9 @@ impl SocketInode {
         self.is_published() || inode_of(&parked_path(&self.path)) == Some(self.inode)
     }
 
-    /// Moves the file aside while no daemon runs. Mounts follow it. Clients on the host fail at
-    /// once, and a daemon that knows no `socket-keeper`, such as an older version, finds the path
-    /// free.
+    /// Renames the socket file while no daemon runs. Bind mounts keep working, because they refer
+    /// to the inode. Clients on the host fail immediately, and a daemon without `socket-keeper`
+    /// support, such as an older version, finds the path free.
     pub(crate) fn park(&self) -> io::Result<()> {
         if self.is_published() {
             std::fs::rename(&self.path, parked_path(&self.path))
@@ -84,14 +84,14 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Sets the mode of a socket's file, and refuses a symbolic link. A container that has the
-/// directory mounted could otherwise lead the change to any file of the host.
+/// directory mounted could otherwise redirect the mode change to any file on the host.
 pub(crate) fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
     let mode = Mode::from_bits_truncate(mode);
     Ok(fchmodat(nix::fcntl::AT_FDCWD, path, mode, FchmodatFlags::NoFollowSymlink)?)
 }
 
-/// Starts a `socket-keeper` for `listener`. Returns the connection that tells it that this daemon
-/// runs.
+/// Starts a `socket-keeper` for `listener`. Returns a connection that signals to the new process,
+/// for as long as it stays open, that this daemon is running.
 pub(crate) fn start(file: &SocketInode, listener: &OwnedFd) -> io::Result<StdStream> {
     let path = control_path(&file.path);
     remove(&path)?;
@@ -110,8 +110,9 @@ pub(crate) fn start(file: &SocketInode, listener: &OwnedFd) -> io::Result<StdStr
     Ok(connection)
 }
 
-/// Gets the listening socket for `socket` from `socket-keeper`, with the connection by which that
-/// process knows that this daemon runs. `None` if it is not running, or has no socket. Blocks.
+/// Gets the listening socket for `socket` from `socket-keeper`, together with the connection that
+/// signals to that process that this daemon is running. Returns `None` if `socket-keeper` is not
+/// running, or has no socket. Blocks.
 pub(crate) fn take(socket: &Path) -> io::Result<Option<(OwnedFd, StdStream)>> {
     let Ok(connection) = StdStream::connect(control_path(socket)) else { return Ok(None) };
     let peer =
@@ -139,11 +140,12 @@ pub(crate) async fn closed(mut connection: UnixStream) {
     while connection.read(&mut [0; 16]).await.is_ok_and(|count| count > 0) {}
 }
 
-/// Runs `shoal socket-keeper` until the file with this `inode` is gone. Standard input is the
-/// socket that listens at `socket`, and standard output is the one on which daemons ask for it.
+/// Runs `shoal socket-keeper` until the file with this `inode` is gone. Standard input must be the
+/// API socket that listens at `socket`. Standard output must be the control socket on which daemons
+/// request the API socket.
 ///
 /// # Errors
-/// When these descriptors are not listening sockets.
+/// Fails if these descriptors are not listening sockets.
 pub fn socket_keeper_main(socket: PathBuf, inode: u64) -> io::Result<()> {
     nix::sys::prctl::set_name(c"shoal")?;
     let file = SocketInode { path: socket.clone(), inode };
@@ -164,8 +166,8 @@ async fn keep(file: &SocketInode, listener: &OwnedFd, control: UnixListener) -> 
     // socket in use.
     let mut daemons = FuturesUnordered::new();
     let gone = async {
-        // The second look rules out that a daemon renamed the file between the checks of its two
-        // names.
+        // Check twice, because a daemon may rename the file between the checks of its two names,
+        // which would make one check miss it.
         while file.exists() || file.exists() {
             tokio::time::sleep(WATCH_PERIOD).await;
         }
@@ -173,8 +175,8 @@ async fn keep(file: &SocketInode, listener: &OwnedFd, control: UnixListener) -> 
     let mut gone = std::pin::pin!(gone);
     loop {
         tokio::select! {
-            // The file of a daemon that was killed is parked before the next daemon gets the
-            // socket.
+            // Handle a daemon's exit first, so that a killed daemon's socket file is parked before
+            // the next daemon gets the socket.
             biased;
             Some(()) = daemons.next() => if daemons.is_empty() {
                 file.park()?;
@@ -203,8 +205,8 @@ async fn keep(file: &SocketInode, listener: &OwnedFd, control: UnixListener) -> 
     }
 }
 
-/// Keeps the clients in containers from waiting for ever while no daemon runs. Returns only with an
-/// error.
+/// Refuses clients while no daemon runs, so that clients in containers don't wait forever. Returns
+/// only on an error.
 async fn refuse_clients(listener: &OwnedFd) -> io::Result<()> {
     tokio::time::sleep(RESTART_WAIT).await;
     let listener = UnixListener::from_std(listener.try_clone()?.into())?;
@@ -212,7 +214,8 @@ async fn refuse_clients(listener: &OwnedFd) -> io::Result<()> {
     loop {
         match listener.accept().await {
             Ok((client, _)) => refusals.send(client, StatusCode::SERVICE_UNAVAILABLE, NO_DAEMON),
-            // A lack of descriptors or memory passes, and must not cost the socket.
+            // A shortage of descriptors or memory is transient, and must not cause the socket to be
+            // closed.
             Err(_) => tokio::time::sleep(WATCH_PERIOD).await,
         }
     }

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// How many requests to the leader are under way for unauthenticated clients at a time. The others
-/// wait.
+/// The maximum number of concurrent requests to the leader on behalf of unauthenticated clients.
+/// Further requests wait.
 pub(crate) const STRANGER_TURNS: usize = 16;
 
 /// State shared by all handlers.
@@ -66,13 +66,13 @@ impl Api {
         Ok(&self.engine.0)
     }
 
-    /// This node's engine, for any caller. The code that uses it must itself keep the caller to
-    /// what it may see and do.
+    /// Returns this node's engine, without checking the caller. The calling code must itself
+    /// enforce what the caller may see and do.
     pub(crate) const fn engine_unchecked(&self) -> &EngineHandle {
         &self.engine.0
     }
 
-    /// The way to ask nodes, within the caller's share of calls.
+    /// Returns the handle for querying nodes, subject to the caller's quota of calls.
     pub(crate) fn nodes(&self) -> Nodes {
         let share = (!self.caller.is_admin()).then(|| CallShare {
             all: Arc::clone(&self.turns.node_calls),
@@ -81,7 +81,7 @@ impl Api {
         Nodes { share, ..self.control.nodes() }
     }
 
-    /// The caller as events name them: by the name of the login, or else as `USER@NODE`.
+    /// Returns the caller's name for events: the login name, or else `USER@NODE`.
     pub(crate) fn author(&self) -> String {
         match (&self.caller.login, &self.caller.confinement) {
             (Some(login), _) => login.actor().name,

@@ -1,4 +1,4 @@
-//! Bodies that go on: multiplexed output, JSON objects one after the other, values that come later.
+//! Streaming response bodies: multiplexed output, sequences of JSON objects, and delayed values.
 
 use crate::error::ApiResult;
 use crate::state::Api;
@@ -87,7 +87,8 @@ pub(crate) fn v1_lines(
     streaming(api, JSON_STREAMS[0], texts.map(|texts| texts.concat().into()))
 }
 
-/// Puts parts of one chunk into one frame, or, for a terminal, just together.
+/// Combines the parts of one chunk into one frame. For a terminal, just concatenates them without a
+/// frame header.
 pub(crate) fn frame(tty: bool, stream: StdStream, parts: &[&[u8]]) -> Bytes {
     let len: usize = parts.iter().map(|part| part.len()).sum();
     let mut out = BytesMut::with_capacity(FRAME_HEAD_LEN + len);
@@ -106,7 +107,7 @@ pub(crate) fn frame(tty: bool, stream: StdStream, parts: &[&[u8]]) -> Bytes {
     out.freeze()
 }
 
-/// An answer whose body comes bit by bit and ends at the latest with the server.
+/// Returns a streaming response, whose body ends at the latest when the server stops.
 pub(crate) fn streaming(
     api: &Api,
     media_type: &'static str,
@@ -130,8 +131,8 @@ pub(crate) fn tar_response(tar: shoal_engine::TarStream) -> Response {
     ([(CONTENT_TYPE, "application/x-tar")], Body::from_stream(tar)).into_response()
 }
 
-/// An answer of JSON objects, each on a line of its own. An error becomes Docker's last object of a
-/// stream.
+/// Returns a response with one JSON object per line. An error is sent as the final object, in
+/// Docker's format.
 pub(crate) fn json_lines(
     api: &Api,
     items: impl Stream<Item = ApiResult<impl Serialize + 'static>> + Send + 'static,
@@ -150,7 +151,7 @@ pub(crate) fn to_json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
-/// The item, or its error as Docker reports one once the headers are out.
+/// Encodes the item. An error is encoded as Docker reports errors after the headers have been sent.
 fn item_json(item: ApiResult<impl Serialize>) -> String {
     match item {
         Ok(value) => to_json(&value),

@@ -1,5 +1,5 @@
-//! `shoal streams`: carries on the streams and execs of a daemon that has stopped, and exits with
-//! the last one.
+//! `shoal streams`: takes over the streams and execs of a daemon that has stopped, and exits when
+//! the last of them ends.
 //!
 //! It is the stopped daemon's own binary, so the format of a [`Job`] needs no version. It accepts
 //! no new clients.
@@ -24,8 +24,9 @@ use tokio::net::UnixStream;
 
 /// Ends a chunked body.
 pub(crate) const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
-/// How long a client is kept from learning that its exec or wait has ended, while no daemon runs.
-/// Its next request, such as the one for the exit code, would fail without a daemon.
+/// The maximum time for which the end of an exec or a wait is withheld from a client while no
+/// daemon runs. The client's next request, such as the one for the exit code, would fail without a
+/// daemon.
 const DAEMON_WAIT_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The longest answer that is read from the next daemon. The answers to a ping and to a wait are
@@ -146,8 +147,9 @@ async fn respond(socket: StdSocket, response: OpenResponse, daemon: &Path) -> io
     socket.write_all(if chunked { LAST_CHUNK } else { b"" }).await
 }
 
-/// Completes a wait. Only a daemon knows about removal, but only the shim is sure to know the exit
-/// code, because the next daemon may remove the container before it can be asked.
+/// Completes a wait. Only a daemon can report the container's removal. But the exit code is taken
+/// from the shim, because the next daemon may remove the container before the daemon can be asked
+/// for it.
 async fn finish_wait(wait: Wait, daemon: &Path) -> Bytes {
     let code = match wait.end {
         Some(end) => Some(end.wait().await.map_or(EXIT_UNKNOWN, |exit| exit.code)),

@@ -57,8 +57,8 @@ fn row(task: &Task, exit: &ExitRecord, container_id: ContainerId, rank: i64) -> 
         }),
         ..TaskStatus::default()
     };
-    // Clients order a slot's tasks by the time of creation, and take the newest for the present
-    // one, so this row is dated just before its task.
+    // Clients sort a slot's tasks by creation time, and treat the newest as the current task. So
+    // this row is dated just before its task.
     let created_at = Timestamp(task.meta.created_at.0.saturating_sub(rank));
     let origin = Origin { task_id: task.id, container_id };
     let task = Task {

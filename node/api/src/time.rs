@@ -35,7 +35,8 @@ pub(crate) fn parse_time(field: &str, text: &str, now: Timestamp) -> ApiResult<O
         return Ok(None);
     }
     let text = cut_to_nanoseconds(text);
-    // Docker reads a date by the present offset, whatever the offset was on that date.
+    // Docker interprets a date with the current UTC offset, even if the offset was different on
+    // that date.
     let date =
         || Timestamp::from_date(text, &TimeZone::fixed(TimeZone::system().to_offset(now.into())));
     if let Some(at) = Timestamp::parse(text, now).or_else(date) {

@@ -1,7 +1,8 @@
-//! Bounds the requests of callers who are not root that are worked on at a time.
+//! Limits the number of concurrent requests from callers other than root.
 //!
 //! One request may copy every task of the cluster, walk the files of every container, or call every
-//! node. A response that follows something gives up its turn once its headers are ready.
+//! node. A request runs only while it holds a permit, called a turn. A streaming response releases
+//! its turn once its headers are ready.
 
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
@@ -26,16 +27,17 @@ const TEAM_TURNS: usize = 24;
 /// The most concurrent requests of one viewer or deployer, so that a request that stalls keeps only
 /// its own identity waiting.
 const IDENTITY_TURNS: usize = 4;
-/// The most concurrent questions to the leader for one viewer or deployer. They need this separate
-/// limit because a stream holds no turn, and may ask many times a second.
+/// The maximum number of concurrent queries to the leader for one viewer or deployer. This separate
+/// limit is needed because a stream holds no turn, and may query many times a second.
 const IDENTITY_QUESTIONS: usize = 8;
 /// The most watches, logs and build sessions that one viewer or deployer may have open.
 const IDENTITY_STREAMS: usize = 128;
-/// A longer answer keeps its identity's turn until it is sent, and is sent in pieces of this size.
+/// A response larger than this keeps its identity's turn until it has been sent, and is sent in
+/// chunks of this size.
 const SHORT_ANSWER_BYTES_MAX: usize = 64 << 10;
 
-/// The queues of one daemon. Readers and the team have separate ones, so neither can starve the
-/// other.
+/// The request queues of one daemon. Clients of the read-only socket have one queue, and viewers
+/// and deployers have another, so neither group can starve the other.
 pub(crate) struct Turns {
     readers: Semaphores<()>,
     team: Semaphores<()>,
@@ -43,8 +45,9 @@ pub(crate) struct Turns {
     questions: Semaphores<Arc<str>>,
     pacer: Pacer,
     streams: Semaphores<Arc<str>>,
-    /// Limits the concurrent builds of each identity, counted from the upload to the end. The limit
-    /// leaves the builder a turn for others, however many stacks the identity has.
+    /// Limits the concurrent builds of each identity, counted from the start of the upload to the
+    /// end of the build. The limit leaves builder capacity for other users, however many stacks the
+    /// identity has.
     pub(crate) builds: Semaphores<Arc<str>>,
     pub(crate) node_calls: Arc<CallShares>,
 }
@@ -83,8 +86,9 @@ impl Turns {
         Some(Turn { own, _shared: self.team.take(()).await })
     }
 
-    /// Awaits `asking` once the caller may ask the leader one more question. It runs in a spawned
-    /// task, because a stream whose client pauses is not polled, and would keep the turn.
+    /// Awaits `asking` once the caller is below its limit of concurrent queries to the leader. The
+    /// query runs in a spawned task, because a stream whose client has paused is not polled, and
+    /// would otherwise keep its permit.
     pub(crate) async fn question<T: Send + 'static>(
         self: &Arc<Self>,
         caller: &Caller,
@@ -101,8 +105,8 @@ impl Turns {
         task.await.map_err(|_| ApiError::unavailable("the daemon is stopping"))?
     }
 
-    /// Counts one more stream of the caller, until the permit is dropped. Each holds a piece of its
-    /// answer in memory.
+    /// Counts one more open stream for the caller, until the permit is dropped. Streams are limited
+    /// because each holds a chunk of its response in memory.
     pub(crate) fn open_stream(&self, caller: &Caller) -> ApiResult<Option<Permit>> {
         if caller.is_admin() {
             return Ok(None);
@@ -132,8 +136,9 @@ impl Turns {
 }
 
 impl Turn {
-    /// Ends the turn, or lets a long answer keep it. A client that reads none of its answers would
-    /// otherwise fill the memory with them.
+    /// Releases the turn, unless the response is large, in which case the response keeps the turn
+    /// until it is sent. Otherwise a client that reads none of its responses could fill the memory
+    /// with them.
     pub(crate) fn end_with(self, mut response: Response, path: &str) -> Response {
         let length = response.body().size_hint().exact();
         // The list of tasks has no known length, because it is encoded while it is sent. It is held
@@ -143,8 +148,8 @@ impl Turn {
         if let Some(length) = length {
             response.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(length));
         }
-        // The body is split into pieces. The server would take one large piece at once, and drop
-        // the body and its permit before that is sent.
+        // Split the body into chunks. The server would consume a single large chunk at once, and
+        // drop the body and its permit before the data is sent.
         let pieces = move |mut rest: Bytes| {
             let _held = &permit;
             stream::iter(std::iter::from_fn(move || {
@@ -156,14 +161,15 @@ impl Turn {
     }
 }
 
-/// Whether a reader's request needs no turn. A ping costs nothing. Statistics mostly wait for their
-/// second sample, and a monitor asks for those of all containers at once.
+/// Whether a read-only caller's request is exempt from the concurrency limit. A ping costs nothing.
+/// A statistics request mostly waits for its second sample, and monitoring tools request the
+/// statistics of all containers at once.
 fn is_free_for_readers(path: &str) -> bool {
     path == "/_ping" || (path.starts_with("/containers/") && path.ends_with("/stats"))
 }
 
-/// Whether a viewer's or deployer's request needs no turn. The requests of one build wait for each
-/// other, so in a queue they could deadlock. Builds have a separate limit.
+/// Whether a viewer's or deployer's request is exempt from the concurrency limit. The requests of
+/// one build wait for each other, so they could deadlock in a queue. Builds have a separate limit.
 fn is_free_for_team(path: &str) -> bool {
     matches!(path, "/_ping" | "/build" | "/build/cancel" | "/session" | "/grpc")
 }

@@ -1,6 +1,7 @@
-//! Bodies of requests that are answered before they were read to their end.
+//! Drains the body of a request that is answered before its body was read completely.
 //!
-//! A client that can't send the rest of its request reports that, instead of our answer.
+//! Otherwise a client that can't send the rest of its request would report that write error instead
+//! of our response.
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -15,12 +16,12 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// How long the answer waits for the rest of its request.
+/// How long a response is delayed while the rest of its request is read.
 const ANSWER_DELAY_MAX: Duration = Duration::from_secs(10);
-/// How long the rest is read. That goes on well after the answer, because a client reports a failed
-/// write even if the answer has arrived just before.
+/// How long the rest of a request is read. Reading continues well after the response is sent,
+/// because a client reports a failed write even if the response arrived just before.
 const REST_TIME_MAX: Duration = Duration::from_secs(60);
-/// A client that sends nothing for so long has given up the rest.
+/// A client that sends nothing for this long is assumed to have abandoned the rest of its request.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The task that drains the part of a request that its handler left unread.
@@ -37,7 +38,7 @@ impl Rest {
     pub(crate) async fn taken(&self) {
         let reading = self.0.lock().take();
         if let Some(reading) = reading {
-            // The handler's response stands, whether or not the reading has ended.
+            // The handler's response is sent whether or not the reading has finished.
             drop(timeout(ANSWER_DELAY_MAX, reading).await);
         }
     }

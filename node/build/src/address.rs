@@ -65,8 +65,8 @@ impl<'a> GitAddress<'a> {
         let (url, query) = url.split_once('?').unwrap_or((url, ""));
         let (revision, directory) = fragment.split_once(':').unwrap_or((fragment, ""));
         let revision = if revision.is_empty() { "HEAD" } else { revision }.to_owned();
-        // git gets the URL as we have understood it, so that a secret for one server can't reach
-        // another.
+        // Pass git the URL as we parsed it, so that git can't interpret it differently and send one
+        // server's secret to another.
         let http = is_url(url).then(|| http_url(url)).transpose()?;
         let url = http.as_ref().map_or(url, Url::as_str).to_owned();
         let mut it = Self {

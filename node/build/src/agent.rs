@@ -1,5 +1,5 @@
-//! The socket of `RUN --mount=type=ssh`. It leads to the client's agent for as long as the step
-//! runs.
+//! The socket for `RUN --mount=type=ssh`. It forwards to the client's SSH agent for as long as the
+//! step runs.
 
 use crate::client::Client;
 use futures_util::FutureExt as _;

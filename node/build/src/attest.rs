@@ -1,5 +1,5 @@
-//! Attestations for a build's result: SLSA provenance, and the SBOM of a generator. The generator
-//! is hostile.
+//! Attestations for a build's result: SLSA provenance, and an SBOM produced by a generator. The
+//! generator is untrusted.
 
 use crate::cache::now;
 use crate::confine::create_container;
@@ -57,7 +57,8 @@ pub(crate) async fn attest(
     Ok(all)
 }
 
-/// Runs a generator by BuildKit's protocol, as a step after the Dockerfile's last.
+/// Runs an SBOM generator using BuildKit's protocol, as an extra step after the Dockerfile's last
+/// step.
 async fn scan(
     job: &Job<'_>,
     stage: &Stage,
@@ -124,7 +125,7 @@ fn read_statements(dir: &Path) -> io::Result<Vec<Attestation>> {
     if !(1..=SBOM_FILES_MAX).contains(&names.len()) {
         return Err(io::Error::other(format!("expected 1 to {SBOM_FILES_MAX} files")));
     }
-    // Readers take the first statement for the main one, so `sbom.spdx.json` is sorted first.
+    // Consumers treat the first statement as the main one, so `sbom.spdx.json` is sorted first.
     names.sort_by_key(|name| name.as_slice() != b"sbom.spdx.json");
     for name in names {
         let name = String::from_utf8_lossy(&name).into_owned();
@@ -174,7 +175,7 @@ fn predicate_of(name: &str, bytes: &[u8]) -> io::Result<String> {
     }
 }
 
-/// The files of `image`, and at their top the statements about them.
+/// Returns the files of `image`, with the attestation statements about them added at the top level.
 pub(crate) async fn with_statements(
     job: &Job<'_>,
     image: &Image,

@@ -123,7 +123,8 @@ impl Builder {
         self.neighbours.get_or_init(|| source);
     }
 
-    /// A step of this node's cache, with the id of the image that has its layer on top.
+    /// Looks up a step in this node's cache. Also returns the id of the image whose top layer is
+    /// the step's layer.
     pub fn cached_step<'a>(
         &'a self,
         key: &'a Digest,
@@ -160,8 +161,8 @@ impl Builder {
         })
     }
 
-    /// The fingerprints of the context that is kept under `name`. They are empty if there is none.
-    /// Each stack has its own names.
+    /// Returns the file fingerprints of the context that is cached under `name`, or none if there
+    /// is no such context. Names are scoped per stack.
     pub fn kept_context<'a>(
         &'a self,
         stack: Option<&'a str>,
@@ -187,7 +188,8 @@ impl Builder {
         })
     }
 
-    /// The files of a repository or an archive; with `name`, the download itself under that name.
+    /// Fetches the files of a repository or an archive. If `name` is given, returns the download
+    /// itself as a single file with that name.
     pub fn fetch<'a>(
         &'a self,
         url: &'a str,
@@ -206,8 +208,8 @@ impl Builder {
         Fetcher { workspace: &self.workspace, engine: &self.engine, options: None }
     }
 
-    /// The broken rules of `--check`. Unless it `asks_registries`, rules about base images skip
-    /// those that this node lacks.
+    /// Returns the rule violations for `--check`. Unless `asks_registries` is set, the rules about
+    /// base images skip images that this node lacks.
     pub fn check<'a>(
         &'a self,
         build: &'a Build,
@@ -219,8 +221,8 @@ impl Builder {
         })
     }
 
-    /// Fails if the build would not get an image that its target needs. It fetches no layer, and
-    /// reads no other file.
+    /// Fails if an image that the build's target needs can't be obtained. This fetches no layers,
+    /// and reads no other files.
     pub fn check_images<'a>(&'a self, build: &'a Build) -> BoxFuture<'a, Result<()>> {
         let Build { context, plan, options, .. } = build;
         Box::pin(check_images(self.engine.image_store(), (context, plan, options)))
@@ -238,7 +240,7 @@ impl Builder {
         }
     }
 
-    /// The turn of a build for a stack. Its client is told if it has to wait.
+    /// Waits for a slot for a stack's build. The build's client is notified if it has to wait.
     async fn turn(&self, build: &Build, progress: &mpsc::Sender<Progress>) -> Result<Option<Turn>> {
         let Some(stack) = build.options.stack() else { return Ok(None) };
         let requester = Requester { user: build.options.user.clone(), stack: stack.to_owned() };
@@ -250,11 +252,11 @@ impl Builder {
         Ok(Some(self.turns.take(&requester).await))
     }
 
-    /// Builds the image. To stop it, use `cancel` and go on polling: the future removes its
-    /// containers before it ends.
+    /// Builds the image. To stop the build, use `cancel` and keep polling: the future removes its
+    /// containers before it completes.
     ///
-    /// The Dockerfile decides how much a build computes, so no part of it runs on the threads of
-    /// the caller's runtime.
+    /// The Dockerfile controls how much CPU time a build uses, so no part of the build runs on the
+    /// threads of the caller's runtime.
     pub fn run(
         self: &Arc<Self>,
         build: Build,

@@ -1,8 +1,9 @@
-//! Results of earlier steps, by a digest of all that went into them; the directories of
-//! `--mount=type=cache`; and those of kept contexts, which are treated like them.
+//! The build cache. It stores the results of earlier steps, keyed by a digest of all their inputs.
+//! It also stores the directories of `--mount=type=cache` and of kept build contexts, and treats
+//! both kinds of directory alike.
 //!
-//! The list is only a hint. Layers are in the image store, and a record whose image is gone is a
-//! miss.
+//! The list of cache records is only a hint. The layers are in the image store, and a record whose
+//! image has been deleted counts as a cache miss.
 
 use crate::error::{Result, blocking, failed};
 use crate::workspace::private_dir;
@@ -16,8 +17,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{Mutex, RwLock};
 
-/// The most records in the cache. After each build, the least recently used ones are removed until
-/// this limit and `CACHE_BYTES_MAX` hold.
+/// The maximum number of cache records. After each build, the least recently used records are
+/// removed until the cache is within both this limit and `CACHE_BYTES_MAX`.
 const CACHE_RECORDS_MAX: usize = 4096;
 pub(crate) const CACHE_BYTES_MAX: u64 = 20 << 30;
 /// The file that lists the cache's records. The number in its name is the version of the format.
@@ -30,17 +31,17 @@ pub(crate) struct Record {
     pub(crate) used: Timestamp,
     pub(crate) uses: u64,
     pub(crate) bytes: u64,
-    /// The image whose top layer is the step's; `None`: it changed no file.
+    /// The image whose top layer this step produced, or `None` if the step changed no file.
     pub(crate) image: Option<Digest>,
     /// The chain id of the files after the step.
     pub(crate) top: Option<Digest>,
-    /// Whether its directory has a kept context.
+    /// Whether the record's directory contains a kept build context.
     #[serde(default)]
     pub(crate) is_context: bool,
-    /// The stack whose builds use it.
+    /// The stack whose builds use this record.
     #[serde(default)]
     pub(crate) stack: Option<String>,
-    /// Held by the steps that have its directory mounted.
+    /// Locked by every step that has this record's directory mounted.
     #[serde(skip)]
     pub(crate) lock: Arc<RwLock<()>>,
 }
@@ -73,15 +74,15 @@ pub struct CacheUsage {
     pub used: Timestamp,
     pub uses: u64,
     pub bytes: u64,
-    /// Whether the entry is a directory, as that of a cache mount is, rather than the result of a
-    /// step.
+    /// Whether the entry is a directory, such as a cache mount, rather than the result of a step.
     pub is_mount: bool,
-    /// Whether the entry is the last context of a client.
+    /// Whether the entry is the build context that a client last uploaded.
     pub is_context: bool,
     /// The stack whose builds use the entry.
     pub stack: Option<String>,
     pub in_use: bool,
-    /// A listed image has the same layer, so removing the entry frees nothing.
+    /// Whether an image in the image list uses the same layer. If so, removing the entry frees no
+    /// space.
     pub shared: bool,
 }
 
@@ -124,8 +125,8 @@ impl Cache {
             return fallback.inspect(|record| drop(records.insert(key.clone(), record.clone())));
         };
         (record.used, record.uses) = (now(), record.uses + 1);
-        // A directory that was found after a crash has a record without its stack, so the stack is
-        // filled in from `fallback`.
+        // A record that was recreated for a directory found after a crash has no stack, so the
+        // stack is filled in from `fallback`.
         record.stack = record.stack.take().or(fallback.and_then(|new| new.stack));
         Some(record.clone())
     }
@@ -203,7 +204,8 @@ impl Cache {
         usage
     }
 
-    /// Returns the removed entries. The layers of a running build stay until it ends.
+    /// Prunes the cache and returns the removed entries. The layers of a running build are kept
+    /// until that build finishes.
     pub(crate) async fn prune(&self, options: PruneOptions<'_>) -> Result<Vec<CacheUsage>> {
         let mut records = self.records.lock().await;
         let usage = self.describe(&records);
@@ -240,7 +242,7 @@ impl Cache {
 }
 
 impl CacheUsage {
-    /// Bytes that no listed image needs.
+    /// Returns the number of bytes that no image in the image list needs.
     pub fn own_bytes(&self) -> u64 {
         if self.shared { 0 } else { self.bytes }
     }

@@ -1,5 +1,5 @@
-//! Gathers what the rules of `--check` need to know, and finds out whether a build would get its
-//! images.
+//! Collects the inputs for the `--check` rules, and checks that the images which a build needs are
+//! available.
 
 use crate::context::Context;
 use crate::error::{Result, blocking, invalid};
@@ -66,8 +66,9 @@ pub(crate) async fn check(
     .await?
 }
 
-/// Fails if the target needs an image that the build would not get. One of the build's own names
-/// counts as there, so that a caller can list what it builds first.
+/// Fails if the target stage needs an image that would not be available to the build. The names
+/// that the build gives its own result count as available, so that a caller can list there the
+/// images that it will build first.
 pub(crate) async fn check_images(
     store: &ImageStore,
     (context, plan, options): (&Context, &Plan, &BuildOptions),
@@ -75,7 +76,7 @@ pub(crate) async fn check_images(
     let bases = bases(plan).await?;
     let mut stages = BTreeSet::from([plan.target]);
     let mut asked = BTreeSet::new();
-    // A stage uses only earlier ones, so each comes up once.
+    // A stage depends only on earlier stages, so popping the highest index visits each stage once.
     while let Some(index) = stages.pop_last() {
         for instruction in &plan.instructions[plan.stages[index].steps.clone()] {
             let mut used = Vec::new();
@@ -125,7 +126,7 @@ fn is_at_hand(store: &ImageStore, name: &str, options: &BuildOptions) -> bool {
         || origin::local(store, name, options).is_some()
 }
 
-/// The line, the image and the platform of each FROM whose image can be expanded.
+/// Returns the line number, image name and platform of each FROM whose image name can be expanded.
 async fn bases(plan: &Plan) -> Result<Vec<(usize, String, Option<Platform>)>> {
     let froms = plan.instructions.iter().filter(|one| one.keyword == Keyword::From);
     let froms = froms.cloned().collect::<Vec<_>>();

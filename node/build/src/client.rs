@@ -22,22 +22,25 @@ pub enum Input<'a> {
     Directory(&'a str),
 }
 
-/// The connection back to the client, over the protocol of the API in use. Its answers are hostile.
+/// The connection back to the client, over the protocol of the API in use. The client's responses
+/// are untrusted.
 pub trait Client: Send + Sync {
     /// Fails if the client's policy forbids the input.
     fn permit<'a>(&'a self, input: Input<'a>) -> BoxFuture<'a, io::Result<()>>;
 
-    /// The files of one of its directories that `paths` match or lead to; all, if there is no path.
+    /// Returns the files in one of the client's directories that match `paths` or are reached
+    /// through them. If `paths` is empty, returns all files.
     fn directory(&self, name: &str, paths: &[String], excluded: &[String]) -> Archive;
 
-    /// `None`: the URL does not stand for an archive of the client.
+    /// Returns the archive that the client uploads for `url`, or `None` if the URL does not refer
+    /// to such an upload.
     fn upload(&self, url: &str) -> Option<Archive>;
 
-    /// A blob from one of its OCI layouts.
+    /// Reads a blob from one of the client's OCI layouts.
     fn blob(&self, layout: &str, digest: &Digest) -> Blob;
 
-    /// Writes an image into one of its OCI layouts, and returns the descriptor for that layout's
-    /// list.
+    /// Writes an image into one of the client's OCI layouts, and returns the descriptor for that
+    /// layout's index.
     fn put_image<'a>(
         &'a self,
         layout: &'a str,
@@ -54,7 +57,7 @@ pub trait Client: Send + Sync {
     /// Whether the client forwards an SSH agent with this id.
     fn has_agent<'a>(&'a self, id: &'a str) -> BoxFuture<'a, bool>;
 
-    /// Joins a connection to the client's SSH agent with this id, until either ends.
+    /// Forwards `connection` to the client's SSH agent with this id, until either side closes.
     fn forward_agent(&self, id: &str, connection: UnixStream)
     -> BoxFuture<'static, io::Result<()>>;
 }
@@ -64,7 +67,8 @@ pub(crate) async fn permit(client: Option<&dyn Client>, input: Input<'_>) -> Res
     client.permit(input).await.map_err(|err| invalid(err.to_string()))
 }
 
-/// The secrets of a build: those that came with the request, then those of the client.
+/// The secrets of a build. Those sent with the request are searched first, and then the client is
+/// queried.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Secrets<'a> {
     pub(crate) given: Option<&'a BTreeMap<String, Vec<u8>>>,
@@ -81,7 +85,7 @@ impl Secrets<'_> {
         }
     }
 
-    /// A secret that goes into an HTTP header.
+    /// Returns a secret for use in an HTTP header.
     pub(crate) async fn line(self, id: &str) -> Result<Option<String>> {
         let Some(secret) = self.get(id).await? else { return Ok(None) };
         match std::str::from_utf8(&secret).map(str::trim) {

@@ -1,7 +1,8 @@
-//! What a build for one stack may do. See docs/reference/deployer-images.md.
+//! Restrictions on a build that is confined to one stack. See docs/reference/deployer-images.md.
 //!
-//! Whoever asks for such a build is not root. It gets nothing that this node has or can reach,
-//! apart from the stack's own images and those that an admin has allowed.
+//! The user who requests such a build is not root. The build therefore has no access to this node's
+//! content or to anything that the node can reach, except for the stack's own images and the images
+//! that an admin has allowed.
 
 use crate::error::{BuildError, Result};
 use crate::options::{BuildOptions, CachePlace, KeepContainers, NamedContext};
@@ -13,22 +14,23 @@ use shoal_image::{LAYOUT_SCHEME, Reference};
 use shoal_model::ContainerId;
 use shoal_model::image::stack_images::{self, BuildScope};
 
-/// The local network of the steps. The default bridge has the containers of other people.
+/// The local network that build steps run in. The default bridge is not used, because other users'
+/// containers are attached to it.
 const NETWORK: &str = "shoal-builds";
 /// The option of a bridge that lets its containers reach each other.
 const ICC: &str = "com.docker.network.bridge.enable_icc";
-/// The ulimits that a confined build may set. Others would let a process lock the node's memory, or
-/// take its CPUs from the daemon.
+/// The ulimits that a confined build may set. Other ulimits would let a process lock the node's
+/// memory, or starve the daemon of CPU time.
 const ULIMITS: [&str; 6] = ["core", "cpu", "fsize", "nofile", "nproc", "stack"];
 const CPU_SHARES_MAX: i64 = 1024;
 
 /// Confines a build to a stack. Call it once the options are complete.
 ///
 /// # Errors
-/// The request asks for more than such a build may do.
+/// Fails if the request needs more privileges than a confined build has.
 pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
     let BuildOptions {
-        // These concern only the build's own files and its result.
+        // These options affect only the build's own files and its result.
         dockerfile: _,
         dockerfile_directory: _,
         target: _,
@@ -44,9 +46,9 @@ pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
         no_cache_stages: _,
         squash: _,
         budget: _,
-        // The generator of an SBOM is found like a base image, and runs like a step.
+        // The SBOM generator image is resolved like a base image, and runs like a build step.
         attest: _,
-        // The client has brought these itself.
+        // The client supplies these values itself.
         credentials: _,
         secrets: _,
         client: _,
@@ -67,8 +69,9 @@ pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
     names.iter().chain(measured_as.iter()).try_for_each(|name| check_name(&scope.stack, name))?;
     refuse(*allow_insecure, "`--allow security.insecure`")?;
     refuse(*allow_host_network, "`--allow network.host`")?;
-    // OCI layouts are refused. A layout names its blobs by digest, and the client is not asked for
-    // those that the node has, so the build could read any of the node's blobs.
+    // OCI layouts are refused. A layout refers to its blobs by digest, and blobs that the node
+    // already has are not requested from the client. A build could therefore use a layout to read
+    // any blob on the node.
     let has_layout = contexts.values().any(|context| match context {
         NamedContext::Directory(_) | NamedContext::Remote(_) => false,
         NamedContext::Image(name) => name.starts_with(LAYOUT_SCHEME),
@@ -92,10 +95,10 @@ pub fn confine(options: &mut BuildOptions, scope: BuildScope) -> Result<()> {
     Ok(())
 }
 
-/// Checks a name that an image of `stack` is to get.
+/// Validates a name for an image of `stack`.
 ///
 /// # Errors
-/// The name is not the stack's.
+/// Fails if the name does not belong to the stack.
 pub fn check_name(stack: &str, name: &Reference) -> Result<()> {
     if stack_images::stack_of(name).as_deref() == Some(stack) {
         return Ok(());
@@ -118,7 +121,7 @@ fn refusal(what: &str) -> BuildError {
     ))
 }
 
-/// Takes over only the settings that are known to be harmless.
+/// Returns a host configuration with only those requested settings that are known to be harmless.
 fn confined_host(asked: &HostConfig) -> Result<HostConfig> {
     refuse(!asked.security_opt.is_empty(), "`--security-opt`")?;
     refuse(!asked.cgroup_parent.is_empty(), "`--cgroup-parent`")?;

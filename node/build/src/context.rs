@@ -13,20 +13,21 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Clients use such a name to add a Dockerfile that is not part of the context.
+/// The file name prefix that clients use to add a Dockerfile that is not part of the context.
 const ADDED_DOCKERFILE: &str = ".dockerfile.";
 
 /// Where a context comes from.
 pub enum ContextSource {
-    /// The client has left out what `.dockerignore` excludes.
+    /// An archive from which the client has already removed the files that `.dockerignore`
+    /// excludes.
     Archive(Archive),
     /// The URL of a git repository, an archive or a Dockerfile.
     Remote(String),
-    /// A directory of the client, by its name there.
+    /// A directory on the client, identified by the client's name for it.
     Directory(String),
 }
 
-/// A Dockerfile that has arrived, and access to its files.
+/// A received Dockerfile, and access to the files of its build context.
 pub struct Context {
     /// The Dockerfile's name in errors.
     pub dockerfile_name: String,
@@ -117,7 +118,8 @@ fn read_dockerfile(root: &Root, name: &str, budget: &Budget) -> io::Result<Found
     }
 }
 
-/// Removes what is excluded. Clients send the Dockerfile and the rules in any case.
+/// Removes the files that the ignore rules exclude. Clients send the Dockerfile and the ignore file
+/// even if these are excluded.
 fn exclude(
     root: &Root,
     dockerfile: &str,

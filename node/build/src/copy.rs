@@ -1,5 +1,5 @@
-//! COPY, ADD and WORKDIR. They write through an overlay on the stage's layers, so its links work as
-//! in a container.
+//! COPY, ADD and WORKDIR. These instructions write through an overlay mount of the stage's layers,
+//! so the stage's symlinks resolve as they do in a container.
 
 use crate::address;
 use crate::client::{Input, permit};
@@ -26,7 +26,7 @@ struct Destination {
     is_dir: bool,
     owner: Option<(u32, u32)>,
     mode: Option<ModeChange>,
-    /// The time of all that is copied, apart from the content of archives.
+    /// The modification time to set on all copied files, except those unpacked from archives.
     time: Option<i64>,
     parents: bool,
     excluded: IgnoreRules,
@@ -41,7 +41,7 @@ pub(crate) async fn copy(
     scope: &Scope,
 ) -> Result<()> {
     let mut instruction = written.clone();
-    // A pattern keeps its backslashes and dollar signs.
+    // `--exclude` patterns are not expanded, so they keep their backslashes and dollar signs.
     for flag in instruction.flags.iter_mut().filter(|flag| !flag.starts_with("exclude=")) {
         *flag = scope.word(flag)?;
     }
@@ -53,8 +53,8 @@ pub(crate) async fn copy(
         is_dir: sources.len() > 1 || matches!(target.rsplit('/').next(), Some("" | "." | "..")),
         owner: owner(job, stage, instruction.flag("chown")).await?,
         mode: instruction.flag("chmod").map(ModeChange::parse).transpose()?,
-        // The file times of a context depend on the machine, and are in no cache key, so
-        // `SOURCE_DATE_EPOCH` replaces them if it is set.
+        // The modification times in a context differ between machines and are not part of any cache
+        // key, so `SOURCE_DATE_EPOCH` replaces them if it is set.
         time: job.plan.epoch.filter(|_| instruction.flag("from").is_none()),
         parents,
         excluded: IgnoreRules::parse_within(
@@ -109,7 +109,7 @@ async fn copy_base(
     Ok(way.unwrap_or_else(|| CopyBase::Everything(stage.top().cloned())))
 }
 
-/// Creates the working directory, for the stage's user.
+/// Creates the working directory, owned by the stage's user.
 pub(crate) async fn workdir(job: &Job<'_>, stage: &mut Stage, text: &str) -> Result<()> {
     let [path, user] = ["WorkingDir", "User"].map(|key| stage.settings.text(key).to_owned());
     let key = job
@@ -160,7 +160,7 @@ async fn owner(job: &Job<'_>, stage: &Stage, chown: Option<&str>) -> Result<Opti
     Ok(Some((uid, if text.parse::<u32>().is_ok() { uid } else { gid })))
 }
 
-/// The sources, and the directories of those that were fetched.
+/// Returns the sources of the copy, and the temporary directories that contain the fetched sources.
 async fn gather(
     job: &Job<'_>,
     stage: &Stage,
@@ -184,8 +184,8 @@ async fn gather(
     let mut files = None;
     let is_add = instruction.keyword == Keyword::Add;
     for (word, text) in words {
-        // Each source searches the flags, and may write the same here-document again, so both count
-        // against the budget.
+        // For each source, the flags are searched again and the same here-document may be written
+        // again. Both costs are charged to the budget.
         scope.budget.spend(instruction.flags.len())?;
         if let Some(heredoc) = heredocs.get(word) {
             scope.budget.copy(heredoc.content.len())?;
@@ -271,7 +271,8 @@ async fn remote(
     })
 }
 
-/// The name on the host of a download or here-document. The Dockerfile has no say in it.
+/// The file name under which a download or here-document is stored on the host. It is fixed, so
+/// that the Dockerfile can't influence it.
 const LONE_FILE: &str = "file";
 
 fn lone_file(scratch: &Scratch, name: &Path, mode: u32) -> Result<CopySource> {
@@ -285,8 +286,9 @@ fn lone_file(scratch: &Scratch, name: &Path, mode: u32) -> Result<CopySource> {
 }
 
 impl Destination {
-    /// Describes the directories that lead to the destination, if nothing that the sources bring
-    /// exists there yet. The copy's result then depends on no other file of the stage.
+    /// Describes the destination's ancestor directories, provided that none of the copied names
+    /// exists in the destination yet. In that case the result of the copy depends on no other file
+    /// of the stage.
     fn way_if_free(
         &self,
         sources: &[CopySource],
@@ -299,8 +301,8 @@ impl Destination {
             return Ok(None);
         }
         let taken = there.map(|dir| dir.names()).transpose()?.unwrap_or_default();
-        // The name of a here-document may be a path. That can't be looked up in `taken`, so it
-        // counts as taken.
+        // The name of a here-document may be a path. A path can't be looked up in `taken`, so it is
+        // assumed to exist already.
         let is_taken = |name: &Vec<u8>| {
             name.contains(&b'/') || name == b".." || taken.binary_search(name).is_ok()
         };
@@ -308,7 +310,8 @@ impl Destination {
             let node = source.node()?;
             let own = source.name.as_os_str().as_encoded_bytes();
             let names = if node.is_dir() { node.names()? } else { vec![own.to_vec()] };
-            // An archive or a second tree may write through a link that the same copy has brought.
+            // An archive or a second source directory may write through a symlink that this same
+            // copy has created.
             let may_stray = (node.is_dir() && sources.len() > 1)
                 || (source.unpack && fetch::holds_archive(&node)?);
             if may_stray || names.iter().any(is_taken) {

@@ -14,7 +14,7 @@ pub enum BuildError {
     /// The Dockerfile, the context and the options don't fit together.
     #[error(transparent)]
     Invalid(#[from] InstructionError),
-    /// Any other error, with its place.
+    /// Any other error, together with its location in the Dockerfile.
     #[error("{file}:{line}: {instruction}")]
     At {
         file: String,
@@ -23,7 +23,7 @@ pub enum BuildError {
         #[source]
         err: Box<BuildError>,
     },
-    /// `output` is the end of what the command printed, with a line break in front of each line.
+    /// `output` contains the last part of the command's output, with a line break before each line.
     #[error("The command '{command}' returned a non-zero code: {code}{output}")]
     Command { command: String, code: i32, output: String },
     #[error("failed to {action}")]
@@ -39,7 +39,7 @@ pub enum BuildError {
     /// Another build has replaced the kept context that a delta refers to, or it was pruned.
     #[error("the kept context has changed meanwhile: send the whole context")]
     StaleContext,
-    /// The build is confined to a stack, and asks for more.
+    /// The build is confined to a stack, and requests something that such a build may not do.
     #[error("permission denied: {0}")]
     Forbidden(String),
 }
@@ -103,7 +103,7 @@ pub(crate) fn failed(action: &str) -> impl Fn(io::Error) -> BuildError {
     move |err| BuildError::Io { action: action.to_owned(), err }
 }
 
-/// Works on files, on a blocking thread.
+/// Runs file system work on a blocking thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     action: &str,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,

@@ -1,5 +1,5 @@
-//! `--cache-to`: sends the steps of a build away as an image of their layers. It is only a list,
-//! and not meant to be run.
+//! `--cache-to`: exports the steps of a build as an image that contains their layers. The image
+//! only lists the steps, and is not meant to be run.
 
 use crate::error::{Result, failed, invalid};
 use crate::job::Job;

@@ -1,6 +1,6 @@
-//! Sources on other machines: URLs, and repositories by the host's `git`.
+//! Fetches remote sources: downloads URLs, and clones repositories with the host's `git`.
 //!
-//! Dropping one of these futures ends its download or kills its processes.
+//! Dropping a future returned by this module cancels its download or kills its processes.
 
 use crate::address::{GitAddress, http_url};
 use crate::agent;
@@ -29,7 +29,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 use url::{Position, Url};
 
-/// Memory of each `git` process. A repository of a few kilobytes can name billions of files.
+/// The memory limit for each `git` process. It is needed because a repository of a few kilobytes
+/// can expand to billions of files.
 const GIT_MEMORY_BYTES_MAX: u64 = 2 << 30;
 /// The most output of `git` that is kept, because a server can make it print without end.
 const GIT_OUTPUT_BYTES_MAX: u64 = 64 << 10;
@@ -40,9 +41,9 @@ const BARE_SSH: &str = "ssh -F /dev/null -o IdentityFile=none -o BatchMode=yes -
     -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=accept-new -o LogLevel=ERROR \
     -o ConnectTimeout=30 -o ServerAliveInterval=40";
 
-/// Writes the body of a URL to a new file, and returns its digest. The file has the time of
-/// `Last-Modified`, or else of
-/// 1970. The names of the secrets are BuildKit's.
+/// Writes the body of a URL to a new file, and returns its digest. The file's modification time is
+/// the value of `Last-Modified`, or else the Unix epoch. The secrets for HTTP authentication have
+/// the same names as in BuildKit.
 pub(crate) async fn download(
     engine: &EngineHandle,
     (secrets, reach): (Secrets<'_>, Reach),
@@ -85,15 +86,16 @@ pub(crate) async fn download(
 
 /// A commit's files.
 pub(crate) struct Checkout {
-    /// The directory that the address names.
+    /// The directory that the git address selects.
     pub(crate) root: Root,
     pub(crate) commit: String,
 }
 
-/// Who has named a repository.
+/// Whether the client or the Dockerfile specified a repository.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum NamedBy {
-    /// As with Docker, git has the keys and settings of the daemon's user.
+    /// The client specified the repository. As in Docker, git uses the keys and settings of the
+    /// daemon's user.
     Client,
     /// A Dockerfile may come from an untrusted source, so git gets none of the keys and settings of
     /// the daemon's user.
@@ -114,8 +116,8 @@ pub(crate) struct Cloning<'a> {
 impl Cloning<'_> {
     /// Checks out `URL[#REF[:DIR]]` or `URL?ref=…&subdir=…` below `scratch`.
     pub(crate) async fn run(self, address: &str, scratch: &Path) -> Result<Checkout> {
-        // A build for a stack may not clone, because git runs as root, and follows redirects and
-        // submodules to any server.
+        // A build that is confined to a stack may not clone, because git runs as root, and follows
+        // redirects and submodules to any server.
         if self.reach != Reach::Anywhere {
             return Err(BuildError::Forbidden(format!(
                 "the daemon does not clone `{}` for a stack: check it out before the build, or in a RUN",
@@ -158,7 +160,7 @@ impl Cloning<'_> {
                 let name = format!("refs/tags/{}", revision.trim_start_matches("refs/tags/"));
                 run(&["update-ref", &name, "FETCH_HEAD"]).await?;
             }
-            // Neither a password nor the times of this checkout belong into an image.
+            // Neither a password nor the timestamps of this checkout may end up in an image.
             run(&["remote", "set-url", "--", "origin", &mask_credentials(url)]).await?;
             run(&["read-tree", "HEAD"]).await?;
         }
@@ -169,7 +171,8 @@ impl Cloning<'_> {
         .await
     }
 
-    /// Adds the setting that leads ssh to the client's agent, for as long as the result is kept.
+    /// Adds the setting that makes ssh use the client's agent. The agent is forwarded until the
+    /// returned value is dropped.
     async fn lend_agent(
         &self,
         url: &str,
@@ -197,8 +200,8 @@ impl Cloning<'_> {
         Ok(Some((dir, listener)))
     }
 
-    /// git's settings for BuildKit's secrets `GIT_AUTH_HEADER` and `GIT_AUTH_TOKEN`, which may end
-    /// in `.HOST`.
+    /// Returns the git settings that apply BuildKit's secrets `GIT_AUTH_HEADER` and
+    /// `GIT_AUTH_TOKEN`. The secret names may have a `.HOST` suffix.
     async fn login(&self, url: Option<&Url>) -> Result<Vec<(String, String)>> {
         let Some(url) = url else { return Ok(Vec::new()) };
         let scheme = url.scheme();
@@ -226,7 +229,8 @@ impl Cloning<'_> {
     }
 }
 
-/// Removes git's own files from a checkout, or only those that differ each time. Blocks.
+/// Removes git's metadata from a checkout. With `keeps_git_dir`, removes only the files that differ
+/// between checkouts. This function blocks.
 fn open_directory(dir: &Path, directory: &Path, keeps_git_dir: bool) -> io::Result<Root> {
     let root = Root::open(dir)?;
     if keeps_git_dir {
@@ -260,9 +264,9 @@ async fn git(
     let group = Group::start().map_err(failed("run `/bin/sh` for `git`"))?;
     command.args(args).current_dir(dir).process_group(group.id.as_raw());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    // Other protocols read files of the host, or run programs.
+    // Other protocols are disabled, because they can read host files or run programs.
     command.env("GIT_ALLOW_PROTOCOL", "http:https:git:ssh").env("GIT_TERMINAL_PROMPT", "0");
-    // Without these, git asks DNS for this machine's name.
+    // Without these variables, git makes a DNS query for this machine's name.
     command.env("GIT_COMMITTER_NAME", "shoal").env("GIT_COMMITTER_EMAIL", "shoal@localhost");
     command.env("GIT_HTTP_LOW_SPEED_LIMIT", "1").env("GIT_HTTP_LOW_SPEED_TIME", "120");
     if named_by != NamedBy::Client {
@@ -303,7 +307,8 @@ async fn start_confined(mut command: Command) -> io::Result<(Child, mpsc::Sender
     Ok((starting.await.map_err(io::Error::other)??, parent))
 }
 
-/// Bounds git, and ends it with the daemon even if it has joined its [`Group`] too late.
+/// Returns a sandbox that limits git's resources. It also kills git when the daemon exits, even if
+/// git joined its [`Group`] too late.
 fn sandbox() -> Sandbox {
     Sandbox::new()
         .chore()
@@ -328,8 +333,8 @@ async fn start_of(pipe: Option<impl tokio::io::AsyncRead + Unpin>) -> Result<Str
 /// not end with git.
 struct Group {
     id: Pid,
-    /// The group's leader: a shell that kills the group when a pipe that only the daemon holds is
-    /// closed. Until the shell is reaped, no other group can get the id.
+    /// The process group leader: a shell that kills the group when a pipe closes, which only the
+    /// daemon keeps open. Until the shell is reaped, the group id can't be reused.
     _leader: Child,
 }
 
@@ -352,10 +357,11 @@ impl Drop for Group {
     }
 }
 
-/// Whether a file is a tar archive in any compression that Docker knows. Blocks.
+/// Returns whether a file is a tar archive in any compression format that Docker supports. This
+/// function blocks.
 ///
 /// # Errors
-/// The file is compressed, and too damaged to tell.
+/// Fails if the file is compressed, and too damaged to determine whether it is an archive.
 pub(crate) fn holds_archive(file: &Node) -> io::Result<bool> {
     if !file.is_file() {
         return Ok(false);

@@ -21,9 +21,9 @@ use tokio::sync::Mutex;
 
 /// Longest Dockerfile and `.dockerignore`.
 const TEXT_BYTES_MAX: u64 = 4 << 20;
-/// With more paths than this, a step asks for the whole directory.
+/// If a step needs more paths than this, it requests the whole directory.
 const PATHS_MAX: usize = 256;
-/// BuildKit's build argument for a git context.
+/// BuildKit's build argument that keeps the `.git` directory in a git context.
 const KEEP_GIT_DIR: &str = "BUILDKIT_CONTEXT_KEEP_GIT_DIR";
 const READING: &str = "read the build context";
 
@@ -69,7 +69,7 @@ impl<'a> Fetcher<'a> {
         blocking(READING, move || unpack(&mut ChunkReader::feed(tar), dir)).await
     }
 
-    /// A repository or an archive. Any other download becomes the file `name`.
+    /// Fetches a repository or an archive. Any other download is stored as the single file `name`.
     pub(crate) async fn remote(self, url: &str, name: &str) -> Result<Files> {
         let is_git = address::is_git(url) || url.starts_with("github.com/");
         permit(self.client(), if is_git { Input::Git(url) } else { Input::Url(url) }).await?;
@@ -145,8 +145,8 @@ impl<'a> Fetcher<'a> {
     }
 }
 
-/// A context. It is fetched when a step first reads it, and from a directory only as far as that
-/// step reads.
+/// A lazily fetched build context. It is fetched when a step first reads it. From a client's
+/// directory, only the files that the step reads are fetched.
 pub(crate) struct Supply {
     from: ContextOrigin,
     state: Mutex<Fetched>,
@@ -160,19 +160,20 @@ pub(crate) enum ContextOrigin {
 
 #[derive(Default)]
 struct Fetched {
-    /// `None`: `.dockerignore` is not read yet.
+    /// The ignore rules, or `None` if `.dockerignore` has not been read yet.
     rules: Option<IgnoreRules>,
-    /// The copies, by the paths that were asked for. The copy for an empty list has all files.
+    /// The local copies, keyed by the list of requested paths. The copy for the empty list contains
+    /// all files.
     copies: BTreeMap<Vec<String>, Files>,
 }
 
 impl Supply {
-    /// `rules` take the place of a directory's `.dockerignore`.
+    /// If `rules` are given, they are used instead of a directory's `.dockerignore`.
     pub(crate) fn new(from: ContextOrigin, rules: Option<IgnoreRules>) -> Self {
         Self { from, state: Mutex::new(Fetched { rules, ..Fetched::default() }) }
     }
 
-    /// The rules in its `.dockerignore`.
+    /// Returns the rules in the context's `.dockerignore`.
     pub(crate) async fn rules(&self, fetcher: Fetcher<'_>) -> Result<IgnoreRules> {
         let mut state = self.state.lock().await;
         if let Some(rules) = &state.rules {
@@ -192,7 +193,7 @@ impl Supply {
         Ok(state.rules.insert(rules.unwrap_or_default()).clone())
     }
 
-    /// A root with at least the files that `paths` match.
+    /// Returns a root directory that contains at least the files that match `paths`.
     pub(crate) async fn root(&self, fetcher: Fetcher<'_>, paths: &[String]) -> Result<Arc<Root>> {
         let excluded = match self.from {
             ContextOrigin::Directory(_) => self.rules(fetcher).await?.patterns(),
@@ -214,7 +215,8 @@ impl Supply {
     }
 }
 
-/// The paths as patterns for the client. Empty: everything, also if it would misread one of them.
+/// Converts `paths` to patterns for the client. An empty result selects all files, and is also
+/// returned if the client would misinterpret one of the paths.
 pub(crate) fn selection(paths: &[String]) -> Vec<String> {
     let relative = |path: &String| normal(Path::new(path)).to_string_lossy()[1..].to_owned();
     let paths: BTreeSet<_> = paths.iter().map(relative).collect();
@@ -238,8 +240,8 @@ fn unpack(tar: &mut dyn BufRead, scratch: Scratch) -> io::Result<Files> {
     Ok(Files { root: root.into(), origin: Origin::Archive, _dir: scratch })
 }
 
-/// Marks an error as the client's if the names and entries of its context can cause it. Others,
-/// such as a full disk, stay the node's.
+/// Marks an error as a client error if the file names and entries in the client's context can cause
+/// it. Other errors, such as a full disk, remain node errors.
 pub(crate) fn blame_context(err: io::Error) -> io::Error {
     const CAUSES: [Errno; 11] = [
         Errno::ENOENT,
@@ -258,7 +260,7 @@ pub(crate) fn blame_context(err: io::Error) -> io::Error {
     // An error that was wrapped with its file's name has lost its errno, so only the kinds are
     // compared.
     let is_cause = |errno: &Errno| io::Error::from(*errno).kind() == err.kind();
-    // No system call fails with these two. They come from decompressing and parsing.
+    // No system call fails with these two error kinds. They come from decompression and parsing.
     let is_unreadable = matches!(err.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::Other);
     if is_unreadable || CAUSES.iter().any(is_cause) {
         io::Error::new(io::ErrorKind::InvalidData, shoal_model::primitives::error::chain(&err))

@@ -1,4 +1,4 @@
-//! Builds the target stage for each platform, and turns the results into an image of this node.
+//! Builds the target stage for each platform, and stores the results as an image on this node.
 
 use crate::attest::{attest, with_statements};
 use crate::error::{Result, invalid};
@@ -17,7 +17,7 @@ use shoal_model::image::stack_images::STACK_FIELD;
 use shoal_model::spec::Platform;
 use shoal_tree::{Comparison, Root};
 
-/// The result of a build. Unlisted images may go once this is dropped.
+/// The result of a build. Unlisted images may be deleted once this value is dropped.
 pub struct Built {
     pub image: Image,
     /// The files and settings for each platform.
@@ -29,7 +29,8 @@ pub struct Built {
     _leases: Vec<ImageLease>,
 }
 
-/// `more` has the plans for the platforms after the job's own.
+/// Builds all platforms. `more` contains the plans for the additional platforms, which are built
+/// after the job's own.
 pub(crate) async fn build_all(job: &mut Job<'_>, more: Vec<(Platform, Plan)>) -> Result<Built> {
     let start = Start::of(job);
     let first = target(job).await?;
@@ -92,7 +93,7 @@ async fn finish(
     Ok(Built { image, platforms, files, cache, _leases: leases })
 }
 
-/// The target stage for the job's present platform, with the client's labels.
+/// Builds the target stage for the job's current platform, and adds the client's labels.
 async fn target(job: &Job<'_>) -> Result<Stage> {
     let options = &job.options;
     if let Some(platform) = options.platform.clone().filter(|_| !options.more_platforms.is_empty())
@@ -100,7 +101,7 @@ async fn target(job: &Job<'_>) -> Result<Stage> {
         job.emit(0, StepEvent::Platform(platform)).await?;
     }
     let mut stage = solve(job).await?;
-    // As in BuildKit, `FROM --platform` does not decide what the result is for.
+    // As in BuildKit, `FROM --platform` does not determine the platform of the result.
     let is_other = |wanted: &Platform| !options.is_classic && *wanted != stage.base.platform();
     stage.platform = options.platform.clone().filter(is_other);
     let unused: Vec<_> = job.plan.unused_args(options)?.into_iter().map(str::to_owned).collect();
@@ -144,7 +145,7 @@ async fn image_of(job: &Job<'_>, stage: Stage, role: Role) -> Result<Image> {
     Ok(image)
 }
 
-/// The configuration of a result, with the stack that it is built for.
+/// Returns the image configuration of a result, including the stack that it is built for.
 fn with_stack(job: &Job<'_>, mut config: NewConfig) -> Value {
     config.other.extend(job.options.stack().map(|stack| (STACK_FIELD.to_owned(), stack.into())));
     config.into()

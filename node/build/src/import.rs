@@ -1,5 +1,5 @@
-//! Steps that were carried out elsewhere: the seam for other caches than the node's own, and
-//! `--cache-from`.
+//! Imports steps that were built elsewhere. This module has the interface to caches other than the
+//! node's own, and implements `--cache-from`.
 //!
 //! Any image that Shoal has built lists its steps, so an exported cache is an ordinary image.
 
@@ -21,16 +21,18 @@ pub(crate) const HOLDER: &str = "a build";
 /// The result of a step.
 pub struct CachedStep {
     pub created: Timestamp,
-    /// The layer that it adds. Its blob is in this node's store, and its digests are verified.
+    /// The layer that the step adds. The layer's blob is in this node's store, and its digests are
+    /// verified.
     pub layer: Option<Layer>,
-    /// Keeps that blob until the builder has taken it over.
+    /// Protects the layer's blob from deletion until the builder holds its own reference.
     pub lease: Option<ImageLease>,
 }
 
-/// A place that may have the results of steps.
+/// An external cache that may contain the results of steps.
 pub trait StepSource: Send + Sync {
-    /// Brings the step with this key to this node. Its layer will lie on `below`. An error is shown
-    /// as a warning, and counts as a miss. The future is dropped if the build is cancelled.
+    /// Fetches the step with this key to this node. The step's layer will be stacked on `below`. An
+    /// error is shown as a warning, and counts as a cache miss. The future is dropped if the build
+    /// is cancelled.
     fn find<'a>(
         &'a self,
         key: &'a Digest,
@@ -41,7 +43,7 @@ pub trait StepSource: Send + Sync {
 /// Why an image or a step from elsewhere can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    /// The registry, the client or the other node has not delivered it.
+    /// The registry, the client or the other node failed to deliver the image or step.
     #[error("{}", chain(.0.as_ref()))]
     Unavailable(Box<dyn std::error::Error + Send + Sync>),
     #[error("the client has no open session")]
@@ -60,7 +62,8 @@ impl ImportError {
 }
 
 impl CachedStep {
-    /// The step whose layer is the top of an image of this node; `None`: that image is gone.
+    /// Returns the step whose layer is the top layer of the local image `id`, or `None` if that
+    /// image no longer exists.
     pub fn on_top_of(store: &ImageStore, id: Option<&Digest>, created: Timestamp) -> Option<Self> {
         let Some(id) = id else { return Some(Self { created, layer: None, lease: None }) };
         let image = store.resolve(&id.to_string()).ok()?;
@@ -86,8 +89,8 @@ pub(crate) async fn open_remote(
     platform: &Platform,
     options: &BuildOptions,
 ) -> Result<RemoteImage, ImportError> {
-    // A build for a stack may not use an image id or an OCI layout, because those can name content
-    // that only this node has.
+    // A build that is confined to a stack may not use an image id or an OCI layout, because both
+    // can refer to content that only this node has.
     if options.scope.is_some() && parse_unambiguous(name).is_none() {
         return Err(ImportError::NotOfStack);
     }
@@ -107,8 +110,8 @@ pub(crate) async fn open_remote(
     store.layout_image(top, platform, blobs).await.map_err(ImportError::unavailable)
 }
 
-/// Opens one value of `--cache-from`: an image of this node, or else a remote one. An error is only
-/// a warning.
+/// Opens one `--cache-from` source: a local image, or else a remote one. A failure only produces a
+/// warning.
 pub(crate) async fn open(
     store: &ImageStore,
     name: &str,

@@ -1,8 +1,8 @@
 //! State shared by the stages of one build: images, the cache, each other's results, and the client
 //! connection.
 //!
-//! Cancellation is cooperative. Only waits are cut short, so no step is dropped between making and
-//! removing a container.
+//! Cancellation is cooperative. It only interrupts waits, so a step is never dropped between
+//! creating its container and removing it.
 
 use crate::cache::{Cache, Record};
 use crate::client::{Input, permit};
@@ -32,7 +32,7 @@ use std::sync::Arc;
 use tokio::sync::{Mutex, Notify, OnceCell, Semaphore, SetOnce, mpsc};
 use tokio_util::sync::CancellationToken;
 
-/// The shortest prefix of an id that names an image in a Dockerfile.
+/// The minimum length of an id prefix that a Dockerfile may use to refer to an image.
 const ID_DIGITS_MIN: usize = 12;
 
 pub(crate) struct Job<'a> {
@@ -41,7 +41,7 @@ pub(crate) struct Job<'a> {
     pub(crate) cache: &'a Cache,
     /// The `--cache-from` sources, opened for the first step.
     pub(crate) imports: OnceCell<Vec<Box<dyn StepSource>>>,
-    /// Asked for what the node's cache lacks.
+    /// The caches of other nodes, which are queried for steps that this node's cache lacks.
     pub(crate) neighbours: Option<&'a dyn StepSource>,
     pub(crate) options: BuildOptions,
     pub(crate) context: Context,
@@ -58,7 +58,7 @@ pub(crate) struct Job<'a> {
     pub(crate) peak: Peak,
 }
 
-/// A stage runs only once another one wants it.
+/// The execution state of one stage. A stage runs only once another stage depends on it.
 #[derive(Default)]
 pub(crate) struct Slot {
     pub(crate) wanted: Notify,
@@ -76,14 +76,14 @@ impl Job<'_> {
         self.cancel.run_until_cancelled(wait).await.ok_or(BuildError::Cancelled)
     }
 
-    /// Waits for a slow client, and fails if it has left.
+    /// Sends a progress event. Waits if the client is slow, and fails if it has disconnected.
     pub(crate) async fn emit(&self, step: usize, event: StepEvent) -> Result<()> {
         self.unless_cancelled(self.progress.send(Progress { step, event }))
             .await?
             .map_err(|_| BuildError::Cancelled)
     }
 
-    /// Passes on the news of a pull, until it ends or the client leaves.
+    /// Forwards the progress of a pull until the pull finishes or the client disconnects.
     async fn emit_pull_progress(
         &self,
         step: usize,
@@ -100,8 +100,8 @@ impl Job<'_> {
         self.unless_cancelled(self.slots[index].result.wait()).await
     }
 
-    /// The files of the named context, stage or image that `from` names, or else of the context.
-    /// Those that `paths` don't match may be missing.
+    /// Returns the files of the named context, stage or image given by `from`, or else those of the
+    /// main context. Files that don't match `paths` may be missing.
     pub(crate) async fn files(
         &self,
         from: Option<&str>,
@@ -130,7 +130,8 @@ impl Job<'_> {
         self.unless_cancelled(supply.root(fetcher, paths)).await?
     }
 
-    /// The image that a name in the Dockerfile stands for. It is kept until the build ends.
+    /// Resolves an image name from the Dockerfile. The image is protected from deletion until the
+    /// build finishes.
     pub(crate) async fn image(
         &self,
         name: &str,
@@ -189,8 +190,8 @@ impl Job<'_> {
             self.unless_cancelled(permit(self.options.client.as_deref(), Input::Image(&reference)))
                 .await??;
         }
-        // A short id prefix is not accepted, or a Dockerfile could guess the steps of other
-        // people's builds.
+        // A short id prefix is not accepted. Otherwise a Dockerfile could guess the ids of
+        // intermediate images from other users' builds.
         let digits = name.strip_prefix("sha256:").unwrap_or(name);
         let is_meant =
             |image: &Image| digits.len() >= ID_DIGITS_MIN || !image.id.hex().starts_with(digits);
@@ -199,8 +200,8 @@ impl Job<'_> {
         let is_current = || !self.options.pull || origin::own(store, name, &self.options).is_some();
         let local = origin::local(store, name, &self.options);
         let local = local.filter(|image| is_current() && is_meant(image));
-        // A pull would tag the image for every user of the node, so a build for a stack fetches it
-        // without a name.
+        // A pull would tag the image for every user of the node, so a build that is confined to a
+        // stack fetches the image without tagging it.
         let may_pull = self.options.scope.is_none();
         let image = match (local, platform) {
             (Some(image), None) => image,
@@ -240,8 +241,8 @@ impl Job<'_> {
             .ok_or_else(|| invalid(format!("image `{name}` was removed during the build")))
     }
 
-    /// Lists an image in the provenance: with the digest that it has in its registry, or else on
-    /// this node.
+    /// Records an image in the provenance, with its registry digest or else its digest on this
+    /// node.
     fn add_material(&self, name: &str, image: &Image, platform: &Platform) {
         if self.options.attest.provenance.is_none() {
             return;
@@ -270,8 +271,8 @@ impl Job<'_> {
         Ok(self.unless_cancelled(both).await?.0?)
     }
 
-    /// Fetches an image without a name. A pull would move the name away from the image that runs on
-    /// this node.
+    /// Fetches an image without tagging it. A pull would move the tag away from the image that runs
+    /// on this node.
     async fn fetch_unnamed(&self, name: &str, wanted: Platform, step: usize) -> Result<Image> {
         let opening = import::open_remote(self.engine.image_store(), name, &wanted, &self.options);
         let remote = self.unless_cancelled(opening).await?;
@@ -294,7 +295,7 @@ impl Job<'_> {
         Some(image)
     }
 
-    /// Makes an image, and keeps it until the build ends.
+    /// Creates an image, and protects it from deletion until the build finishes.
     pub(crate) async fn create(
         &self,
         config: Value,
@@ -330,7 +331,7 @@ impl Job<'_> {
         CacheKey(in_stack(self.options.stack(), key.0))
     }
 
-    /// Advances the stage from the cache if it can.
+    /// Applies the cached result of a step to the stage, if the cache has one.
     pub(crate) async fn reuse(
         &self,
         stage: &mut Stage,
@@ -358,9 +359,9 @@ impl Job<'_> {
         if known.is_some_and(|known| (known.created, known.image.as_ref()) == (found.created, id)) {
             stage.advance(&miss.key, text, self.time(found.created), files);
         } else {
-            // Only this build has chosen to trust the caches that it imports. Their steps are
-            // stored under another key, which other builds don't find, and which only keeps their
-            // layers from being removed.
+            // Only this build has chosen to trust the caches that it imports. Imported steps are
+            // therefore stored under a different key, which other builds never look up. That record
+            // only protects their layers from deletion.
             let own_key = if is_imported { miss.key.imported() } else { miss.key.clone() };
             self.remember(stage, (miss, own_key), found.created, files).await?;
         }
@@ -419,7 +420,8 @@ impl Job<'_> {
         }
     }
 
-    /// An image with one more layer than the stage. Usually the cache has it already.
+    /// Returns an image with the stage's layers plus `layer`. Usually that image is already in the
+    /// cache.
     async fn stack(&self, stage: &Stage, layer: &Layer, known: Option<&Record>) -> Result<Image> {
         let layers = [&stage.files.layers[..], std::slice::from_ref(layer)].concat();
         let known = known
@@ -437,7 +439,7 @@ impl Job<'_> {
         self.create(stage.base.machine(), &layers, None, Role::Step).await
     }
 
-    /// Advances the stage by a step that was carried out, and remembers it.
+    /// Applies a step that was just executed to the stage, and records it in the cache.
     pub(crate) async fn record(
         &self,
         stage: &mut Stage,
@@ -471,8 +473,8 @@ impl Job<'_> {
         self.cache.insert(own_key.0, record).await
     }
 
-    /// Adds a step that changes no file. Its time is cached, so that the same build gives the same
-    /// image id.
+    /// Adds a step that changes no file. The step's timestamp is cached, so that repeating the
+    /// build produces the same image id.
     pub(crate) async fn note(&self, stage: &mut Stage, text: &str) -> Result<()> {
         let inputs = StepInputs::Settings {
             below: stage.top().cloned(),

@@ -1,5 +1,5 @@
-//! The archive of the last context under each name, so that a far client sends only what has
-//! changed since.
+//! Keeps the most recent context archive under each name, so that a remote client sends only what
+//! has changed since then.
 //!
 //! A kept context is an entry of the cache. It is counted, trimmed and pruned like the others.
 
@@ -19,11 +19,13 @@ use std::io::{self, BufWriter};
 use std::path::Path;
 use tokio::io::AsyncReadExt as _;
 
-/// The file in the directory of the entry. The number is the version of its format.
+/// The name of the archive file in the cache entry's directory. The number is the version of the
+/// file format.
 const BASE_FILE: &str = "context-1";
 const RECEIVING: &str = "receive the build context";
 
-/// What a client needs to know to make a delta. It is empty if nothing is kept under the name.
+/// Returns the fingerprints that a client needs to compute a delta. The result is empty if no
+/// context is kept under the name.
 pub(crate) async fn fingerprints(
     cache: &Cache,
     stack: Option<&str>,
@@ -33,7 +35,7 @@ pub(crate) async fn fingerprints(
     blocking("read the kept build context", move || Ok(Base::open(&path).fingerprints())).await
 }
 
-/// Returns the archive that `delta` describes, and keeps it in the place of the last one.
+/// Returns the archive that `delta` describes, and keeps it instead of the previous archive.
 pub(crate) async fn receive(
     cache: &Cache,
     scratch: Scratch,
@@ -44,7 +46,7 @@ pub(crate) async fn receive(
     let key = key(stack, name);
     let new =
         Record { is_context: true, ..Record::new(stack, &format!("local source for {name}")) };
-    // Nothing prunes an entry while a copy of its record exists.
+    // A cache entry is not pruned while a clone of its record exists.
     let _in_use = cache.touch(&key, Some(new)).await;
     let dir = cache.mount_dir(&key);
     let mut delta = ChunkReader::feed(delta);
@@ -52,8 +54,8 @@ pub(crate) async fn receive(
     let replaced = blocking(RECEIVING, move || {
         let outcome = replace(&dir, &scratch, &mut delta);
         if matches!(outcome, Err(DeltaError::Stale)) {
-            // A client that is still sending would see a broken connection, and not the answer that
-            // makes it try again.
+            // The rest of the delta is read first. Otherwise a client that is still sending would
+            // see a broken connection instead of the response that makes it retry.
             io::copy(&mut delta, &mut io::sink())?;
         }
         Ok(outcome)
@@ -67,7 +69,8 @@ pub(crate) async fn receive(
     Ok(Box::new(tokio::fs::File::from_std(file).take(bytes)))
 }
 
-/// The file that begins with the archive, and the bytes of the archive.
+/// Applies `delta` to the kept context. Returns a file that starts with the new archive, and the
+/// archive's length in bytes.
 fn replace(
     dir: &Path,
     scratch: &Scratch,

@@ -6,10 +6,11 @@ use shoal_dockerfile::Variables;
 use shoal_image::{Digest, sha256};
 use std::path::Path;
 
-/// A part of every step's key. It changes when the same inputs give another result.
+/// A version number that is part of every step's key. It must change whenever the same inputs
+/// produce a different result.
 const KEY_VERSION: u32 = 5;
 
-/// Names the result of a step, on this node, on others, and in exported caches.
+/// Identifies the result of a step on this node, on other nodes, and in exported caches.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CacheKey(pub(crate) Digest);
 
@@ -31,7 +32,7 @@ pub(crate) enum StepInputs<'a> {
     Copy(CopyInputs<'a>),
 }
 
-/// The chain id of a stage's files; `None`: it has no layer yet.
+/// The chain id of a stage's files, or `None` if the stage has no layer yet.
 pub(crate) type Layers = Option<Digest>;
 
 #[derive(Clone, Serialize)]
@@ -45,11 +46,13 @@ pub(crate) struct RunInputs<'a> {
     pub(crate) user: &'a str,
     pub(crate) hostname: &'a str,
     pub(crate) working_dir: &'a str,
-    /// The target of each mount, with the digest of the files that it brings. Secrets bring none.
+    /// The target of each mount, with the digest of the mounted files. Secret mounts have no
+    /// digest.
     pub(crate) mounts: &'a [(String, Option<Digest>)],
     pub(crate) has_no_network: bool,
     pub(crate) has_host_network: bool,
-    /// The names of `--add-host`. As in BuildKit, their addresses may change without a new run.
+    /// The host names from `--add-host`. As in BuildKit, changing their addresses does not
+    /// invalidate the cache.
     pub(crate) added_hosts: Vec<&'a str>,
 }
 
@@ -72,8 +75,8 @@ pub(crate) struct CopyInputs<'a> {
 pub(crate) enum CopyBase {
     /// `--link` copies into an empty root.
     Nothing,
-    /// The copy replaces nothing, so only its resolved destination and the directories above it
-    /// count.
+    /// The copy overwrites nothing, so it depends only on its resolved destination and that path's
+    /// ancestor directories.
     Directories {
         path: Vec<u8>,
         ancestors: Vec<Option<Ancestor>>,
@@ -81,32 +84,33 @@ pub(crate) enum CopyBase {
     Everything(Layers),
 }
 
-/// The metadata that a layer repeats for a directory above the copied files.
+/// The metadata of an ancestor directory of the copied files. The new layer contains a copy of this
+/// metadata.
 #[derive(Serialize)]
 pub(crate) struct Ancestor {
     pub(crate) is_dir: bool,
     pub(crate) mode: u32,
     pub(crate) owner: (u32, u32),
     pub(crate) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Seconds; only in a reproducible build.
+    /// The modification time in seconds. It is set only in a reproducible build.
     pub(crate) time: Option<i64>,
 }
 
 impl CacheKey {
-    /// `machine` has the platform's fields of the base image.
+    /// Computes the key of a step. `machine` contains the base image's platform fields.
     pub(crate) fn of(machine: &Value, epoch: Option<i64>, inputs: &StepInputs<'_>) -> Self {
         Self(digest_of(&(KEY_VERSION, machine, epoch, inputs)))
     }
 
-    /// The key under which an imported step is recorded. No step has it, so other builds never use
-    /// the import.
+    /// Returns the key under which an imported step is recorded. No step computes this key, so
+    /// other builds never use the import.
     pub(crate) fn imported(&self) -> Self {
         Self(sha256(format!("imported {}", self.0)))
     }
 }
 
-/// Names the directory of a cache mount. `access` is its owner and mode, and `seed` the digest of
-/// its first files.
+/// Returns the key that identifies a cache mount's directory. `access` is the directory's owner and
+/// mode, and `seed` is the digest of its initial files.
 pub(crate) fn mount_key(
     namespace: &str,
     id: &Path,
@@ -116,8 +120,8 @@ pub(crate) fn mount_key(
     digest_of(&("mount", namespace, id, access, seed))
 }
 
-/// Turns the key of a step, a cache mount or a kept context into one that only the builds of
-/// `stack` have.
+/// Scopes the key of a step, a cache mount or a kept context to `stack`, so that only that stack's
+/// builds use it.
 pub(crate) fn in_stack(stack: Option<&str>, key: Digest) -> Digest {
     match stack {
         Some(stack) => digest_of(&("stack", stack, key)),

@@ -2,7 +2,7 @@
 //! docs/reference/builder.md.
 //!
 //! A caller passes a [`ContextSource`] and [`BuildOptions`], reads [`Progress`] from a channel, and
-//! cancels the build with a token. Only [`buildkit`] knows a protocol.
+//! cancels the build with a token. Only [`buildkit`] depends on a wire protocol.
 //!
 //! # Modules
 //!
@@ -11,23 +11,23 @@
 //! * `run` and `copy` carry out the instructions that make layers. `peak` measures their memory.
 //! * `key` computes cache keys, and `cache` keeps the results of earlier steps. `import` and
 //!   `export` exchange them with other caches.
-//! * `kept_context` keeps the last context of a far client in that cache, so that it sends only
-//!   what has changed.
-//! * `confine` keeps a build to one stack, and `origin` decides which images of the node a build
-//!   may take. `turns` bounds how many such builds run at once.
+//! * `kept_context` keeps a remote client's most recent context in the build cache, so that the
+//!   client sends only what has changed.
+//! * `confine` restricts a build to one stack, and `turns` limits how many such builds run at once.
+//!   `origin` decides which of the node's images a build may use.
 //! * `attest`, `provenance` and `materials` make provenance and SBOMs.
-//! * `outline` answers `--call`, without any I/O.
+//! * `outline` implements `--call`, without any I/O.
 //! * [`buildkit`] has the gRPC services that buildx calls. It does not interpret LLB, and keeps no
 //!   state on disk. See docs/reference/builder.md.
 //!
 //! # What it never does
 //!
-//! This crate has no way of its own to start a container or to store a layer. It uses the engine
-//! and the image store for both.
+//! This crate does not start containers or store layers itself. It uses the engine and the image
+//! store for both.
 //!
 //! # Invariants
 //!
-//! * The Dockerfile and the context are treated as hostile. Neither can name a file of the host.
+//! * The Dockerfile and the context are untrusted. Neither can refer to a file on the host.
 //! * A build for a stack shares no step, cache mount or kept context with another stack, or with an
 //!   admin.
 //! * A build ends only after all of its containers have ended.

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub(crate) struct Material {
     uri: String,
-    /// The digits, by the name of the algorithm.
+    /// The hexadecimal digest, keyed by algorithm name.
     digest: BTreeMap<&'static str, String>,
 }
 
@@ -21,8 +21,8 @@ impl Material {
     }
 }
 
-/// The build's materials, each with whether it is a context. Contexts are fetched once for all
-/// platforms.
+/// The build's materials, each with a flag that is true for a build context. Contexts are fetched
+/// once for all platforms.
 #[derive(Default)]
 pub(crate) struct Materials(Mutex<BTreeMap<Material, bool>>);
 
@@ -45,7 +45,7 @@ impl Materials {
         *self.lock().entry(material).or_default() |= is_context;
     }
 
-    /// Returns all materials. Only the contexts stay for the next platform.
+    /// Returns all materials. Only the contexts are retained for the next platform.
     pub(crate) fn take(&self) -> Vec<Material> {
         let mut all = self.lock();
         let list = all.keys().cloned().collect();

@@ -15,8 +15,8 @@ pub(crate) enum MountType {
     Ssh,
 }
 
-/// The options of one mount. An empty text is a missing option. Those that its type has no use for
-/// have no effect.
+/// The options of one mount. An empty string means that the option was not given. Options that
+/// don't apply to the mount's type are ignored.
 #[derive(Default)]
 pub(crate) struct MountSpec {
     pub(crate) kind: MountType,
@@ -24,21 +24,21 @@ pub(crate) struct MountSpec {
     pub(crate) source: String,
     pub(crate) target: String,
     pub(crate) id: String,
-    /// The variable that gets a secret.
+    /// The environment variable that receives the secret.
     pub(crate) env: String,
     pub(crate) writable: Option<bool>,
     /// Only one step at a time may use the cache.
     pub(crate) exclusive: bool,
     pub(crate) required: bool,
-    /// The size of a tmpfs; zero: the kernel's default.
+    /// The size of a tmpfs. Zero selects the kernel's default.
     pub(crate) bytes: u64,
     pub(crate) owner: (u32, u32),
     pub(crate) mode: Option<u32>,
 }
 
 impl MountSpec {
-    /// Expands each value separately, so that a variable can't add options. Of a repeated option,
-    /// the last counts.
+    /// Parses a `--mount` value. Each option value is expanded separately, so that a variable can't
+    /// inject options. If an option is repeated, the last value wins.
     pub(crate) fn parse(text: &str, scope: &Scope) -> Result<Self> {
         let mut spec = Self::default();
         for (key, value) in options(text) {
@@ -53,7 +53,7 @@ impl MountSpec {
         Ok(spec)
     }
 
-    /// `None`: the key is unknown, or the value does not fit it.
+    /// Sets one option. Returns `None` if the key is unknown, or the value is invalid for that key.
     fn set(&mut self, key: &str, value: &str) -> Option<()> {
         let word = value.to_ascii_lowercase();
         match (key, word.as_str()) {
@@ -82,13 +82,13 @@ impl MountSpec {
     }
 }
 
-/// The value of an option with one of these keys, with its variables as they are written.
+/// Returns the value of an option with one of these keys, without expanding its variables.
 pub(crate) fn written(text: &str, keys: &[&str]) -> Option<String> {
     let found = options(text).filter(|(key, _)| keys.contains(&key.as_str())).last();
     found.map(|(_, value)| value).filter(|value| !value.is_empty())
 }
 
-/// The fields of a line of CSV, each as a key in lower case and a value. Without `=` the value is
+/// Splits a CSV line into pairs of a lowercase key and a value. A field without `=` has the value
 /// `true`.
 fn options(text: &str) -> impl Iterator<Item = (String, String)> {
     let mut quoted = false;

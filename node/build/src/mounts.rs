@@ -1,4 +1,5 @@
-//! `RUN --mount`. Every source on the host is a file that the builder has made and named.
+//! `RUN --mount`. Every mount source on the host is a file that the builder itself has created and
+//! named.
 
 use crate::agent;
 use crate::cache::Record;
@@ -16,7 +17,7 @@ use shoal_tree::{IgnoreRules, copy_tree, normal};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// BuildKit's build argument that keeps the cache mounts of projects apart.
+/// BuildKit's build argument that gives each project its own namespace for cache mounts.
 const NAMESPACE_ARG: &str = "BUILDKIT_CACHE_MOUNT_NS";
 
 pub(crate) struct Mount {
@@ -28,11 +29,11 @@ pub(crate) struct Mount {
 }
 
 pub(crate) enum MountKind {
-    /// A copy, so that writes are discarded.
+    /// A bind mount. The source is copied, so that writes are discarded.
     Bind(CopySource),
     Cache {
-        /// Names the directory. It covers the content of the seed, so that another seed gives
-        /// another directory.
+        /// Identifies the cache directory. The key includes the content of the seed, so a different
+        /// seed selects a different directory.
         key: Digest,
         exclusive: bool,
         /// The files that a new directory starts with.
@@ -48,8 +49,9 @@ pub(crate) enum MountKind {
 }
 
 impl Mount {
-    /// Finds the mount's source, and adds its variables to `env`. Returns the digest of the files
-    /// that it brings too. `None`: it is only a variable, or optional and not given.
+    /// Resolves the mount's source, and adds its variables to `env`. Also returns the digest of the
+    /// mounted files. Returns `None` if the mount only sets a variable, or is optional and was not
+    /// provided.
     pub(crate) async fn resolve(
         job: &Job<'_>,
         stage: &Stage,
@@ -75,7 +77,8 @@ impl Mount {
         };
         let Some(kind) = kind else { return Ok(None) };
         let target = stage.settings.absolute(&spec.target);
-        // A colon would start the options of a bind.
+        // A colon is rejected because it would start the options part of a bind mount
+        // specification.
         if target == "/" || target.contains(':') {
             return Err(invalid(format!(
                 "invalid mount target `{target}`: name a target other than `/`, without a colon"
@@ -88,7 +91,8 @@ impl Mount {
         Ok(Some((Self { kind, target, writable, owner, mode }, content)))
     }
 
-    /// Makes a lasting source at `fresh` and moves it to `dir`, unless that exists. Blocks.
+    /// Creates a persistent mount source at `fresh` and moves it to `dir`, unless `dir` already
+    /// exists. This function blocks.
     fn fill_once(&self, fresh: &Path, dir: &Path) -> std::io::Result<()> {
         // This lock makes the last check and the rename atomic. Otherwise the rename could replace
         // an empty directory that another step has just mounted.
@@ -102,7 +106,7 @@ impl Mount {
         if dir.exists() { Ok(()) } else { std::fs::rename(fresh, dir) }
     }
 
-    /// Makes its source at `path`, which does not exist yet. Blocks.
+    /// Creates the mount's source at `path`, which must not exist yet. This function blocks.
     fn fill(&self, path: &Path) -> std::io::Result<()> {
         match &self.kind {
             MountKind::Bind(source) | MountKind::Cache { seed: Some(source), .. } => {
@@ -120,8 +124,8 @@ impl Mount {
     }
 }
 
-/// The files that `from` and `source` name, with their digest. A name alone must never stand for
-/// them in a key.
+/// Returns the files that `from` and `source` select, with their digest. A cache key must contain
+/// this digest, never just the names.
 async fn source(job: &Job<'_>, stage: &Stage, spec: &MountSpec) -> Result<(CopySource, Digest)> {
     let from = Some(spec.from.as_str()).filter(|from| !from.is_empty());
     let root = job.files(from, std::slice::from_ref(&spec.source), stage).await?;
@@ -142,7 +146,8 @@ fn cache_key(job: &Job<'_>, spec: &MountSpec, seed: Option<&Digest>) -> Digest {
     in_stack(job.options.stack(), mount_key(namespace, &id, access, seed))
 }
 
-/// Gives the mount its default target, or its variable to `env`. `None`: there is nothing to mount.
+/// Resolves a secret mount: sets its default target, or adds its variable to `env`. Returns `None`
+/// if there is nothing to mount.
 async fn secret(
     job: &Job<'_>,
     stage: &Stage,
@@ -172,8 +177,8 @@ async fn secret(
     Ok(secret.filter(|_| !spec.target.is_empty()).map(MountKind::Secret))
 }
 
-/// Gives the mount its default target, and `env` the path of the socket. `None`: the client
-/// forwards no such agent.
+/// Resolves an SSH mount: sets its default target, and adds the socket path to `env`. Returns
+/// `None` if the client forwards no such agent.
 async fn ssh_agent(
     job: &Job<'_>,
     stage: &Stage,
@@ -222,7 +227,7 @@ pub(crate) struct Mounted {
 }
 
 impl Mounted {
-    /// Makes the sources, and adds the mounts to `host`.
+    /// Creates the mount sources, and adds the mounts to `host`.
     pub(crate) async fn prepare(
         job: &Job<'_>,
         stage: &Stage,
@@ -270,7 +275,7 @@ impl Mounted {
         Ok(mounted)
     }
 
-    /// Locks in the order of keys, so that two steps never wait for each other.
+    /// Locks the cache mounts in key order, so that two steps can't deadlock.
     async fn lock_caches(&mut self, job: &Job<'_>, stage: &Stage, mounts: &[Mount]) -> Result<()> {
         let mut locks = BTreeMap::new();
         for mount in mounts {
@@ -283,13 +288,13 @@ impl Mounted {
             }
         }
         if job.ignores_cache(stage) {
-            // Each cache mount is emptied only once in a build, so that its later steps find what
-            // earlier ones have left.
+            // Each cache mount is emptied only once per build, so that later steps see what earlier
+            // steps have written.
             let mut emptied = job.unless_cancelled(job.emptied_mounts.lock()).await?;
             for (key, lock) in &locks {
                 if emptied.insert((*key).clone()) {
-                    // The write lock waits for any step of another build that uses this cache
-                    // mount, so that it keeps its files until it ends.
+                    // The write lock waits for any step of another build that is using this cache
+                    // mount, so that the files are not deleted while that step runs.
                     let _alone = job.unless_cancelled(lock.write()).await?;
                     job.cache.remove_mount_dir(key).await?;
                 }

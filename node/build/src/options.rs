@@ -20,24 +20,27 @@ pub const PLATFORMS_MAX: usize = 32;
 pub struct BuildOptions {
     /// The Dockerfile's path in the context. `None` means `Dockerfile`.
     pub dockerfile: Option<String>,
-    /// The client's directory that `dockerfile` is in; `None`: the context.
+    /// The client directory that contains `dockerfile`. `None` means the context.
     pub dockerfile_directory: Option<String>,
     /// Named contexts, which replace the stages and images of the same names.
     pub contexts: BTreeMap<String, NamedContext>,
-    /// The stage to build; `None`: the last.
+    /// The stage to build. `None` means the last stage.
     pub target: Option<String>,
-    /// As in Docker's classic builder: without a target, unused stages without a name are built
-    /// too, and `cache_from` replaces the node's own cache.
+    /// Whether to behave like Docker's classic builder. If no target is given, unused unnamed
+    /// stages are then built too. In addition, `cache_from` replaces the node's own cache.
     pub is_classic: bool,
     pub names: Vec<Reference>,
-    /// The node remembers the build's memory under the repository of this name. It is not taken
-    /// from `names`, because a part that is built for another node has none.
+    /// The node records the build's memory usage under this reference's repository. The reference
+    /// is not taken from `names`, because `names` is empty when this node builds part of an image
+    /// for another node.
     pub measured_as: Option<Reference>,
-    /// The result is only exported or built upon, and does not appear among the images.
+    /// Whether the result is hidden from the image list, because it is only exported or used by
+    /// other builds.
     pub unlisted: bool,
     pub args: Variables,
     pub labels: Labels,
-    /// `None`: images on this node are used whatever their platform.
+    /// The platform to build for. With `None`, images on this node are used regardless of their
+    /// platform.
     pub platform: Option<Platform>,
     /// Further platforms, which are built one by one after `platform` and share an image index with
     /// it.
@@ -49,8 +52,9 @@ pub struct BuildOptions {
     pub no_cache: bool,
     /// Stages that are built without the cache.
     pub no_cache_stages: Vec<String>,
-    /// Images, on this node or else in a registry, whose steps are preferred to the node's cache.
-    /// One in a layout of the client is named `oci-layout://ID@DIGEST`.
+    /// Images whose cached steps are preferred to the node's cache. Each is looked up on this node
+    /// first, and then in a registry. An image in a client's OCI layout is written
+    /// `oci-layout://ID@DIGEST`.
     pub cache_from: Vec<String>,
     pub cache_to: Vec<CacheExport>,
     /// `RUN --security=insecure` may run in a privileged container.
@@ -69,21 +73,21 @@ pub struct BuildOptions {
     /// The client to ask for directories and SSH agents, and for credentials and secrets that are
     /// not given here.
     pub client: Option<Arc<dyn Client>>,
-    /// The budget for expanding words and matching patterns on all platforms. Cancelling it ends
-    /// that work.
+    /// The work budget for variable expansion and pattern matching, shared by all platforms.
+    /// Cancelling the budget aborts that work.
     pub budget: Budget,
-    /// An output sends the result to a registry.
+    /// Whether an output pushes the result to a registry.
     pub pushes: bool,
     /// The stack that the build is confined to. [`crate::confine()`] sets it.
     pub scope: Option<BuildScope>,
-    /// Who has asked for a build for a stack.
+    /// The user who requested the build, if it is confined to a stack.
     pub user: String,
 }
 
 /// The source that a name in `FROM` or `--from` refers to.
 #[derive(Clone)]
 pub enum NamedContext {
-    /// A directory of the client, by its name there.
+    /// A directory on the client, identified by the client's name for it.
     Directory(String),
     /// The URL of a git repository, an archive or a file.
     Remote(String),
@@ -117,7 +121,7 @@ pub enum OptionError {
 }
 
 impl NamedContext {
-    /// Reads the place in `--build-context`, as BuildKit's clients send it.
+    /// Parses the location in a `--build-context` value, in the form that BuildKit's clients send.
     pub fn parse(name: &str, place: &str) -> Result<Self, OptionError> {
         match place.split_once(':').unwrap_or_default() {
             ("local", directory) => Ok(Self::Directory(directory.to_owned())),
@@ -155,7 +159,8 @@ impl BuildOptions {
         Secrets { given: Some(&self.secrets), client: self.client.as_deref() }
     }
 
-    /// The named context for a stage or image, with its key. Keys are as short as a name can be.
+    /// Returns the named context that replaces a stage or image, with its key. Keys use the
+    /// shortest form of an image name.
     pub(crate) fn context(&self, name: &str) -> Option<(&String, &NamedContext)> {
         let short = Reference::parse(name).map_or(name.to_lowercase(), |name| name.familiar());
         let short = short.strip_suffix(":latest").unwrap_or(&short);
@@ -178,7 +183,7 @@ pub struct Attest {
 }
 
 impl Attest {
-    /// Reads the values of `--attest`. The last of a type counts.
+    /// Parses the values of `--attest`. If a type is repeated, the last value wins.
     pub fn parse(texts: &[&str]) -> Result<Self, OptionError> {
         let mut attest = Self::default();
         for text in texts {
@@ -292,10 +297,10 @@ pub enum KeepContainers {
     All,
 }
 
-/// News about one step. Steps of independent stages interleave.
+/// A progress event for one step. Events from independent stages may be interleaved.
 #[derive(Debug)]
 pub struct Progress {
-    /// The number of the instruction in the Dockerfile, from one.
+    /// The 1-based number of the instruction in the Dockerfile.
     pub step: usize,
     pub event: StepEvent,
 }
@@ -303,9 +308,9 @@ pub struct Progress {
 /// An event in a build step.
 #[derive(Debug)]
 pub enum StepEvent {
-    /// The build has not begun, for this reason.
+    /// The build is waiting to start. The string gives the reason.
     Waiting(String),
-    /// In a build for several platforms, the steps that follow are for this one.
+    /// In a multi-platform build, the following steps are for this platform.
     Platform(Platform),
     /// `of` is the number of the last instruction that may be needed.
     Started {
@@ -324,6 +329,6 @@ pub enum StepEvent {
     UnusedArgs(Vec<String>),
     /// The step has finished. The digest is the id of an image with the files so far.
     Finished(Digest),
-    /// Follows the last step of each stage but the target.
+    /// Sent after the last step of each stage except the target stage.
     StageFinished(Digest),
 }

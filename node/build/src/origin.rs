@@ -1,5 +1,5 @@
-//! Where a build takes an image from: this node, or a registry. All names in a build are looked up
-//! here.
+//! Decides whether a build gets an image from this node or from a registry. All image names in a
+//! build are resolved here.
 
 use crate::error::{BuildError, invalid};
 use crate::options::BuildOptions;
@@ -7,7 +7,7 @@ use shoal_engine::NetworkMode;
 use shoal_image::{Image, ImageStore, Reach, Reference};
 use shoal_model::image::stack_images::{name_in, parse_unambiguous, stack_of};
 
-/// The image of this node that a name or an id stands for, if the build may use it.
+/// Returns the local image with this name or id, if the build may use it.
 pub(crate) fn local(store: &ImageStore, name: &str, options: &BuildOptions) -> Option<Image> {
     let Some(scope) = &options.scope else { return store.resolve(name).ok() };
     if let Some(own) = own(store, name, options) {
@@ -18,8 +18,8 @@ pub(crate) fn local(store: &ImageStore, name: &str, options: &BuildOptions) -> O
     (stack_of(&allowed).is_some() || image.is_in_repository_of(&allowed)).then_some(image)
 }
 
-/// An image of the stack that the build is confined to. The name may be the one that a Compose file
-/// has built it under.
+/// Looks up an image that belongs to the stack that the build is confined to. `name` may also be
+/// the name under which a Compose file built the image.
 pub(crate) fn own(store: &ImageStore, name: &str, options: &BuildOptions) -> Option<Image> {
     let stack = options.stack()?;
     let renamed = Reference::parse(name).ok().and_then(|name| name_in(stack, &name).ok());
@@ -32,8 +32,8 @@ pub(crate) fn reach(options: &BuildOptions) -> Reach {
     if options.scope.is_some() { Reach::Public } else { Reach::Anywhere }
 }
 
-/// The servers that an ADD may download a file from. A Dockerfile may come from an untrusted
-/// source, so it reaches this machine's loopback only if its RUN can.
+/// Returns the servers that an ADD may download from. A Dockerfile may be untrusted, so ADD may
+/// reach this machine's loopback interface only if the build's RUN steps can.
 pub(crate) fn add_reach(options: &BuildOptions) -> Reach {
     let has_host_network =
         options.allow_host_network || options.host.network_mode == NetworkMode::Host;
@@ -43,14 +43,14 @@ pub(crate) fn add_reach(options: &BuildOptions) -> Reach {
     }
 }
 
-/// The servers that the build may ask for the image `name`.
+/// Returns the servers from which the build may request the image `name`.
 pub(crate) fn registry_reach(options: &BuildOptions, name: &Reference) -> Reach {
     let is_allowed = options.scope.as_ref().is_some_and(|scope| scope.allows(name));
     if is_allowed { Reach::Anywhere } else { reach(options) }
 }
 
-/// The error for an image that no registry has given. It is the same whether or not this node has
-/// the image.
+/// Returns the error for an image that no registry provided. The error is the same whether or not
+/// this node has the image.
 pub(crate) fn unavailable(name: &str, options: &BuildOptions, why: impl ToString) -> BuildError {
     let why = why.to_string();
     let reference = parse_unambiguous(name).filter(|name| stack_of(name).is_none());

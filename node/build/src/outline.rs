@@ -66,7 +66,8 @@ fn target(plan: &Plan, index: usize) -> Target<'_> {
     }
 }
 
-/// The rest of a comment above the instruction that starts with `name`.
+/// Finds a comment above the instruction whose first word is `name`, and returns the rest of that
+/// comment.
 fn description<'a>(instruction: &'a Instruction, name: &str) -> &'a str {
     let mut comments = instruction.comments.iter();
     comments.find_map(|text| text.trim().strip_prefix(name)?.strip_prefix(' ')).unwrap_or("")

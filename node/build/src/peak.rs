@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const LOOK_PERIOD: Duration = Duration::from_millis(250);
 
-/// The most memory that the steps of one build have needed at the same time.
+/// The peak memory that the concurrent steps of one build have used together.
 #[derive(Default)]
 pub(crate) struct Peak {
     running: Mutex<BTreeMap<ContainerId, u64>>,
@@ -17,18 +17,18 @@ pub(crate) struct Peak {
 }
 
 impl Peak {
-    /// `None` if no step has run.
+    /// Returns the peak in bytes, or `None` if no step has run.
     pub(crate) fn bytes(&self) -> Option<u64> {
         *self.bytes.lock()
     }
 
-    /// Notes that the build needs at least this much.
+    /// Records that the build needs at least `bytes` of memory.
     pub(crate) fn raise(&self, bytes: u64) {
         let mut peak = self.bytes.lock();
         *peak = Some(bytes).max(*peak);
     }
 
-    /// Measures the running container `id` while it awaits `step`.
+    /// Awaits `step`, and meanwhile measures the memory of the running container `id`.
     pub(crate) async fn during<T>(
         &self,
         engine: &EngineHandle,
@@ -38,7 +38,7 @@ impl Peak {
         let meter = engine.inspect(&id.to_string()).await.ok().as_ref().and_then(Meter::of);
         let mut step = std::pin::pin!(step);
         loop {
-            // The reading blocks for a moment, which the threads of a build may do.
+            // Reading the counters blocks briefly, which is acceptable on the build threads.
             let counters = meter.as_ref().and_then(Meter::read);
             self.note(id, counters.map_or(0, |it| it.needed_memory_bytes));
             if let Ok(outcome) = tokio::time::timeout(LOOK_PERIOD, step.as_mut()).await {

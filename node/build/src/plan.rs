@@ -8,8 +8,8 @@ use shoal_dockerfile::{
 use shoal_image::machine_platform;
 use std::ops::Range;
 
-/// Build arguments that reach every RUN without an ARG, in either case. They are in no cache key
-/// and no history.
+/// Build arguments that are passed to every RUN without an ARG, in upper or lower case. They are
+/// not part of any cache key or of the image history.
 const PROXY_ARGS: [&str; 5] = ["HTTP_PROXY", "HTTPS_PROXY", "FTP_PROXY", "NO_PROXY", "ALL_PROXY"];
 /// The most stages in a Dockerfile. Each may hold the settings of a whole image in memory.
 const STAGES_MAX: usize = 512;
@@ -21,9 +21,10 @@ pub(crate) struct Plan {
     pub(crate) target: usize,
     /// The predefined arguments, and those before the first FROM.
     pub(crate) globals: Scope,
-    /// No time in the new layers and the configuration is later than this second.
+    /// The upper limit, in Unix seconds, for timestamps in the new layers and the image
+    /// configuration.
     pub(crate) epoch: Option<i64>,
-    /// A broken rule of `--check` fails the build.
+    /// Whether a violation of a `--check` rule fails the build.
     pub(crate) is_strict: bool,
 }
 
@@ -36,8 +37,8 @@ pub(crate) struct StagePlan {
 
 impl Plan {
     pub(crate) fn new(text: &str, options: &BuildOptions) -> Result<Self> {
-        // The text counts against the budget each time, because each platform has a plan of its
-        // own.
+        // The Dockerfile text is charged to the budget on every call, because each platform has its
+        // own plan.
         options.budget.keep(text.len())?;
         let file = Dockerfile::parse(text)?;
         let is_strict = CheckOptions::of(&file, &options.args)?.is_fatal;
@@ -125,7 +126,8 @@ impl Plan {
         Ok(())
     }
 
-    /// The values that an ARG gives: the client's, else its default, else the global one.
+    /// Returns the values that an ARG declares. Each is the client's value, else the ARG's default,
+    /// else the global value.
     pub(crate) fn declare(
         &self,
         arg: &Instruction,
@@ -170,15 +172,16 @@ impl Plan {
         self.named_before(name, self.stages.len())
     }
 
-    /// Of several stages with one name, the last counts.
+    /// Finds the stage called `name` before index `end`. If several stages have that name, the last
+    /// one wins.
     pub(crate) fn named_before(&self, name: &str, end: usize) -> Option<usize> {
         self.stages[..end].iter().rposition(|stage| {
             stage.name.as_ref().is_some_and(|own| own.eq_ignore_ascii_case(name))
         })
     }
 
-    /// The stage that `--from` names in stage `user`; `None`: it names an image. Only earlier
-    /// stages can be used, so stages never wait for each other in a circle.
+    /// Returns the stage that `--from` refers to in stage `user`, or `None` if it refers to an
+    /// image. Only earlier stages can be used, so there are no dependency cycles.
     pub(crate) fn source(&self, from: &str, user: usize) -> Result<Option<usize>> {
         match self
             .named_before(from, user)
@@ -206,7 +209,8 @@ impl Plan {
     }
 }
 
-/// The client's proxy arguments, each in both cases: programs disagree on which one they read.
+/// Returns the client's proxy arguments in both upper and lower case, because programs differ in
+/// which spelling they read.
 pub(crate) fn proxy_variables(options: &BuildOptions) -> Variables {
     let given = options.args.iter().filter(|(name, value)| is_proxy_arg(name) && !value.is_empty());
     given
@@ -225,7 +229,8 @@ fn is_stage_name(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
 }
 
-/// The global arguments that need no ARG. The client's values replace them.
+/// Returns the global arguments that are defined without an ARG. Values from the client override
+/// them.
 pub(crate) fn predefined(options: &BuildOptions, instructions: &[Instruction]) -> Variables {
     let own = machine_platform();
     let mut variables = Variables::new();

@@ -1,4 +1,4 @@
-//! SLSA provenance: what a build was asked for, and what it has read.
+//! SLSA provenance: the parameters of a build, and the inputs that it has read.
 
 use crate::cache::now;
 use crate::job::Job;
@@ -80,8 +80,8 @@ fn arguments(options: &BuildOptions, is_detailed: bool) -> BTreeMap<String, Stri
         all.insert("no-cache".to_owned(), stages.join(","));
     }
     if is_detailed {
-        // Proxy arguments are left out, because the address of a proxy may hold a password, and
-        // clients add it unasked.
+        // Proxy arguments are omitted, because a proxy address may contain a password, and clients
+        // add these arguments automatically.
         let args = options.args.iter().filter(|(name, _)| !is_proxy_arg(name));
         all.extend(args.map(|(name, value)| (format!("build-arg:{name}"), value.clone())));
         all.extend(

@@ -18,7 +18,7 @@ use shoal_model::ContainerId;
 use shoal_model::primitives::error::chain;
 use shoal_model::task::priority::Shortage;
 
-/// The end of a failed command's output that its error repeats.
+/// The maximum number of trailing output bytes that the error for a failed command includes.
 const TAIL_BYTES_MAX: usize = 2048;
 const TAIL_LINES_MAX: usize = 10;
 /// The default host name of a RUN step. It is fixed because programs write it into their results,
@@ -98,8 +98,8 @@ pub(crate) async fn run(
         Err(err) => job.options.keep != KeepContainers::None && err.exit_code().is_some(),
     };
     if !keep && let Err(err) = remove_container(job.engine, &id.to_string()).await {
-        // The note about the container is left on disk, so that the next daemon removes the
-        // container.
+        // The container's marker is left on disk, so that the daemon removes the container at its
+        // next start.
         std::mem::forget(note);
         return outcome.and(Err(err));
     }
@@ -110,7 +110,8 @@ pub(crate) async fn run(
     if keep { Ok(()) } else { job.emit(stage.step, StepEvent::Removed(id)).await }
 }
 
-/// A here-document that stands alone is the script itself.
+/// Returns the command for a RUN. If the instruction consists only of a here-document, that
+/// document is the script.
 fn command(stage: &Stage, instruction: &Instruction, mounts: &mut Vec<Mount>) -> Vec<String> {
     let line = instruction.args.concat().replace(['-', '"', '\'', ' '], "");
     let script = match instruction.heredocs.as_slice() {
@@ -133,7 +134,8 @@ fn command(stage: &Stage, instruction: &Instruction, mounts: &mut Vec<Mount>) ->
     vec![SCRIPT_PATH.to_owned()]
 }
 
-/// A Dockerfile may give up rights, but never take more than the client has granted.
+/// Returns the container configuration for a RUN. A Dockerfile may drop privileges, but never gain
+/// more than the client has granted.
 fn container_config(
     job: &Job<'_>,
     stage: &Stage,
@@ -201,7 +203,7 @@ async fn execute(job: &Job<'_>, stage: &mut Stage, id: ContainerId, miss: Miss) 
     job.record(stage, miss, Some(changes)).await
 }
 
-/// Starts a container and passes on its output. Fails unless it ends with 0.
+/// Starts a container and forwards its output. Fails unless the container exits with code 0.
 pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Result<()> {
     let engine = job.engine;
     let name = id.to_string();
@@ -236,8 +238,8 @@ pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Res
     let code = job.peak.during(engine, id, step).await?.exit_code;
     let info = engine.inspect(&name).await?;
     if info.state.memory_kill.is_some_and(|kill| kill.shortage == Shortage::Server) {
-        // The step was killed before it reached its peak, which is more than this node can give. So
-        // the node's available memory is recorded as a lower bound.
+        // The step was killed before it reached its peak memory usage, so it needs more than this
+        // node can provide. The node's available memory is therefore recorded as a lower bound.
         job.peak.raise(engine.node_group().memory().available_bytes);
     }
     let kill = info.state.memory_kill.map(|kill| kill_note(kill.shortage));
@@ -250,8 +252,8 @@ pub(crate) async fn follow(job: &Job<'_>, stage: &Stage, id: ContainerId) -> Res
         output.extend(kill.map(|note| format!("\n{note}")));
         return Err(BuildError::Command { command, code, output });
     }
-    // A kill for lack of memory fails the step even with exit code 0. A shell's `wait` hides the
-    // death of a worker, and a partial result must not be cached or run.
+    // An OOM kill fails the step even if the exit code is 0. A shell's `wait` can hide that a
+    // worker process was killed, and a partial result must not be cached or run.
     kill.map_or(Ok(()), |note| Err(invalid(note)))
 }
 

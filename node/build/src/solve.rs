@@ -1,4 +1,5 @@
-//! Runs the stages that the target needs, side by side, and the instructions of each in order.
+//! Runs the stages that the target needs concurrently, and the instructions within each stage in
+//! order.
 
 use crate::error::{BuildError, Result, invalid};
 use crate::job::Job;
@@ -9,11 +10,12 @@ use crate::{copy, run};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use shoal_dockerfile::{Dockerfile, Instruction, Keyword};
 
-/// The cost of any instruction. It bounds the number of ONBUILD triggers, which each stage can run
-/// again.
+/// The budget cost of each instruction. This limits the number of ONBUILD triggers, which every
+/// stage can run again.
 const INSTRUCTION_STEPS: usize = 1 << 11;
 
-/// Returns the target, or the first error. No step is running any more by then.
+/// Builds and returns the target stage, or returns the first error. No step is still running when
+/// this function returns.
 pub(crate) async fn solve(job: &Job<'_>) -> Result<Stage> {
     let target = job.plan.target;
     let over = &job.cancel.child_token();

@@ -1,4 +1,5 @@
-//! A Dockerfile and places in it, in the JSON of BuildKit's errors, lint reports and provenance.
+//! A Dockerfile and source locations in it, in the JSON format of BuildKit's errors, lint reports
+//! and provenance.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,5 +1,5 @@
-//! The files that a COPY, an ADD or a bind mount reads, and the digest of their content. Everything
-//! here blocks.
+//! The files that a COPY, an ADD or a bind mount reads, and the digest of their content. All
+//! functions here do blocking I/O.
 
 use crate::job::cancellable;
 use shoal_image::{Algorithm, Digest, Hasher};
@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The cost of looking at a file for a wildcard: a build can do that for eight million files.
+/// The budget cost of matching one file against a wildcard. The budget allows a build eight million
+/// such matches.
 const VISIT_STEPS: usize = 16;
 
 /// A file or directory.
@@ -69,7 +70,8 @@ impl CopySource {
         let mut found = Vec::new();
         if let Some(top) = root.follow(&start)? {
             top.walk(&mut |below, _| {
-                // Each pattern walks the files again, so a visit is not free.
+                // Each pattern walks the files again, so every visited file is charged to the
+                // budget.
                 budget.spend(VISIT_STEPS)?;
                 let name = String::from_utf8_lossy(below);
                 let matches =
@@ -85,7 +87,7 @@ impl CopySource {
         Ok(found)
     }
 
-    /// A source that is a link stands for its target, inside its own root.
+    /// Opens the source. A symlink is resolved to its target, within the source's own root.
     pub(crate) fn node(&self) -> io::Result<Node> {
         let missing = || {
             format!(
@@ -116,7 +118,8 @@ impl CopySource {
     }
 }
 
-/// Covers names, content, owners, modes and attributes, but only lasting times.
+/// Returns a digest of the names, content, owners, modes and attributes. Modification times are
+/// included only if they are the same on every machine.
 pub(crate) fn digest(
     sources: &[CopySource],
     excluded: &IgnoreRules,

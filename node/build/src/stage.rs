@@ -10,7 +10,7 @@ use shoal_model::spec::Platform;
 use shoal_tree::budget::Budget;
 use std::collections::BTreeMap;
 
-/// About the bytes of one entry in [`Steps`].
+/// The approximate size in bytes of one entry in [`Steps`].
 const STEP_BYTES: usize = 128;
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The field of an image's configuration that lists its steps, for `--cache-from`.
@@ -20,32 +20,32 @@ pub(crate) const STEPS_FIELD: &str = "shoal.steps";
 pub(crate) struct Stage {
     /// The stage's position in the Dockerfile.
     pub(crate) index: usize,
-    /// The number of the current instruction, from one.
+    /// The 1-based number of the current instruction.
     pub(crate) step: usize,
     /// The image at the root of this stage's chain of FROM instructions.
     pub(crate) base: Image,
     /// The platform of the result, if that is not the base's.
     pub(crate) platform: Option<Platform>,
-    /// An image with the layers so far. Its settings mean nothing.
+    /// An image with the stage's layers so far. Its configuration is not used.
     pub(crate) files: Image,
     pub(crate) settings: Settings,
-    /// The values of ARG that no later ENV has replaced. They hide variables of the settings, and
-    /// stay out of the image.
+    /// The ARG values that no later ENV has replaced. They take precedence over the environment
+    /// variables in the settings, and are not stored in the image.
     pub(crate) args: Variables,
     pub(crate) author: String,
     pub(crate) history: Vec<Value>,
     pub(crate) steps: Steps,
 }
 
-/// Steps, by the hexadecimal digits of their cache keys.
+/// Steps, keyed by their cache keys in hexadecimal.
 pub(crate) type Steps = BTreeMap<String, ListedStep>;
 
-/// The time of a step in RFC 3339, and the place of its layer if it has one.
+/// The time of a step in RFC 3339 format, and the index of its layer if it has one.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ListedStep(pub(crate) String, pub(crate) Option<usize>);
 
-/// The field of a configuration that lists these steps; `None` marks an image whose layers are not
-/// its steps'.
+/// Returns the image configuration field that lists `steps`. `None` marks an image whose layers
+/// don't correspond to its steps.
 pub(crate) fn steps_field(steps: Option<&Steps>) -> serde_json::Map<String, Value> {
     [(STEPS_FIELD.to_owned(), serde_json::to_value(steps).unwrap_or_default())]
         .into_iter()
@@ -74,15 +74,15 @@ impl Stage {
         }
     }
 
-    /// The start of a stage that is built on this one. There, the settings' variables win over
-    /// inherited arguments.
+    /// Returns the initial state of a stage that is built on this one. In the new stage,
+    /// environment variables from the settings take precedence over inherited arguments.
     pub(crate) fn child(mut self) -> Self {
         let environment = self.settings.environment();
         self.args.retain(|name, _| !environment.contains_key(name));
         Self { settings: Settings::new(&self.settings.fields.into()), ..self }
     }
 
-    /// Of an ARG and an ENV with the same name, the later one counts.
+    /// Returns the variables in scope. If an ARG and an ENV have the same name, the later one wins.
     pub(crate) fn scope(&self, escape: char, budget: &Budget) -> Scope {
         Scope {
             variables: self.settings.environment().into_iter().chain(self.args.clone()).collect(),
@@ -91,7 +91,7 @@ impl Stage {
         }
     }
 
-    /// About the bytes that a copy takes.
+    /// Returns the approximate memory size of a copy of this value, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let args = self.args.iter().map(|(name, value)| name.len() + value.len());
         let lines = self.history.iter().map(json_bytes);
@@ -106,7 +106,8 @@ impl Stage {
         self.files.layers.last().map(|layer| &layer.chain_id)
     }
 
-    /// Adds a step, and the image with its files if it has changed any.
+    /// Appends a step to the stage. If the step has changed any files, also records the image that
+    /// contains them.
     pub(crate) fn advance(
         &mut self,
         key: &CacheKey,

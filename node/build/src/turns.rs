@@ -1,4 +1,5 @@
-//! Bounds the builds for stacks that run on a node at once. An admin's other builds never wait.
+//! Limits how many stack-confined builds run on a node at once. An admin's unconfined builds never
+//! wait.
 
 use crate::error::{Result, invalid};
 use futures_util::future::BoxFuture;
@@ -6,32 +7,32 @@ use shoal_spawn::semaphores::{Permit, Semaphores};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// How long one build keeps its turn.
+/// The maximum time for which one build may occupy a build slot.
 pub(crate) const TURN_TIME_MAX: Duration = Duration::from_secs(6 * 3_600);
-/// How many builds for stacks even a small node runs at once. A node with more cores than this runs
-/// one for each core.
+/// The minimum number of concurrent stack-confined builds that a node allows. A node with more
+/// cores than this allows one build per core.
 const BUILDS_AT_ONCE_MIN: usize = 4;
 
-/// How many builds for stacks this node runs at a time.
+/// Returns how many stack-confined builds this node runs at a time.
 pub fn builds_at_once() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from).max(BUILDS_AT_ONCE_MIN)
 }
 
-/// The queue of the builds for stacks. What one user builds for one stack gets at most half of the
-/// turns, so that other stacks pass it, and so does an admin who repairs that stack.
+/// The queue of stack-confined builds. One user's builds for one stack get at most half of the
+/// build slots. This leaves slots for other stacks, and for an admin who is repairing that stack.
 pub(crate) struct Turns {
     all: Semaphores<()>,
     requesters: Semaphores<Requester>,
 }
 
-/// Who builds, and for which stack.
+/// The user and the stack that a build is for.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Requester {
     pub(crate) user: String,
     pub(crate) stack: String,
 }
 
-/// Lets one build run until it is dropped.
+/// A build slot. It lets one build run, and is released when dropped.
 pub(crate) struct Turn {
     _permits: [Permit; 2],
 }
@@ -45,12 +46,12 @@ impl Turns {
         Self { all: Semaphores::new(count), requesters: Semaphores::new(count / 2) }
     }
 
-    /// Waits for a turn, in the order of arrival.
+    /// Waits for a build slot. Slots are granted in order of arrival.
     pub(crate) async fn take(&self, requester: &Requester) -> Turn {
         Turn { _permits: [self.requesters.take(requester.clone()).await, self.all.take(()).await] }
     }
 
-    /// A turn, if there is one without waiting.
+    /// Returns a build slot if one is free immediately.
     pub(crate) fn try_take(&self, requester: &Requester) -> Option<Turn> {
         Some(Turn {
             _permits: [self.requesters.try_take(requester.clone())?, self.all.try_take(())?],

@@ -1,5 +1,5 @@
-//! Temporary files of builds, and notes of their containers. The next daemon removes what a crash
-//! has left of both.
+//! Temporary files of builds, and markers for their containers. After a crash, the daemon removes
+//! the leftover files and containers at its next start.
 
 use crate::error::{Result, blocking};
 use shoal_engine::{EngineHandle, ErrorKind, RemoveOptions};
@@ -47,7 +47,8 @@ impl Workspace {
         Scratch::new(&self.secrets).await
     }
 
-    /// A container with the name of this directory is removed after a crash.
+    /// Creates a marker directory. After a crash, the container with the same name as this
+    /// directory is removed.
     pub(crate) async fn container_note(&self) -> Result<Scratch> {
         Scratch::new(&self.root.join("containers")).await
     }

@@ -7,7 +7,8 @@ use shoal_model::route::Host;
 use shoal_rules::access::port;
 use std::collections::BTreeSet;
 
-/// Reads the store of this node's manager. A worker has none, and so never listens.
+/// Reads the listener configuration from the store of this node's manager. A worker has no store,
+/// and so never listens.
 pub(crate) struct StoredPort(pub(crate) Lifecycle);
 
 impl PortOps for StoredPort {

@@ -1,9 +1,9 @@
-//! This manager's audit log as the API sees it, and the sending of its records. See
+//! Exposes this manager's audit log to the API, and sends its records to receivers. See
 //! docs/reference/audit.md.
 //!
-//! Each manager sends its own records, and needs no quorum for that. How far a receiver has come is
-//! in a file beside the journals, which is written after the receiver has taken a batch. So a
-//! record may come twice, and is never skipped.
+//! Each manager sends its own records, which needs no quorum. Each receiver's position is stored in
+//! a cursor file next to the journals, and is updated after the receiver has accepted a batch. A
+//! record may therefore be delivered twice, but is never skipped.
 
 use crate::lifecycle::Lifecycle;
 use shoal_api::{AuditOps, LocalState};
@@ -34,18 +34,18 @@ use std::time::{Duration, SystemTime};
 use std::{fs, io};
 use tokio::time::{Instant, sleep, timeout};
 
-/// How often the settings are looked at, which reads only memory. Records that come meanwhile share
-/// a batch.
+/// How often the audit settings are polled, which reads only memory. Records that arrive within one
+/// period are sent in one batch.
 const PERIOD: Duration = Duration::from_millis(500);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 const SYSLOG_TIMEOUT: Duration = Duration::from_secs(15);
 /// A receiver that was removed still gets records for this long, so that it learns who has removed
 /// it.
 const FAREWELL: Duration = Duration::from_secs(5);
-/// The cluster is told of a receiver that has failed for this long.
+/// A receiver is reported to the cluster as failing once it has failed for this long.
 const FAILURE_GRACE: Duration = Duration::from_secs(10);
-/// The facility `authpriv`, which servers keep from ordinary users, with the severities `info` and
-/// `warning`.
+/// The syslog priorities for the facility `authpriv` with the severities `info` and `warning`.
+/// Syslog servers hide that facility from ordinary users.
 const SYSLOG_PRIORITIES: [usize; 2] = [10 * 8 + 6, 10 * 8 + 4];
 
 /// The audit log of this daemon.
@@ -65,8 +65,8 @@ impl AuditOps for Audit {
         let Some((state, cluster)) =
             view.as_ref().and_then(|state| Some((state, state.cluster()?)))
         else {
-            // A manager that is locked or still starting can't read its settings, so it records if
-            // it has an audit log.
+            // A manager that is locked or still starting can't read its settings, so it records
+            // requests if an audit log already exists.
             let local = self.log.exists().then(|| self.lifecycle.local())?;
             let is_manager = local.role == NodeRole::Manager && local.state != LocalState::Inactive;
             return (is_manager || local.state == LocalState::Locked).then_some(true);
@@ -125,13 +125,13 @@ impl Audit {
         Some(self.lifecycle.manager()?.store().view())
     }
 
-    /// Sends the records, and tells the cluster of trouble, until it is dropped.
+    /// Sends the records, and reports failures to the cluster, until the future is dropped.
     pub(crate) async fn run(self) {
         tokio::join!(self.send_all(), self.report());
     }
 
-    /// Keeps a sender for each receiver. A manager that is demoted keeps those that it has, to send
-    /// its last records.
+    /// Runs one sender for each receiver. A demoted manager keeps its existing senders, so that
+    /// they deliver its last records.
     async fn send_all(&self) {
         let mut senders = BTreeMap::new();
         loop {
@@ -168,7 +168,8 @@ impl Audit {
         }
     }
 
-    /// Keeps this node's entry in the store true. It writes only when that has changed.
+    /// Keeps this node's audit status in the store up to date. It writes only when the status has
+    /// changed.
     async fn report(&self) {
         let mut backoff = Backoff::new(PERIOD, RETRY_PAUSE_MAX);
         loop {
@@ -220,7 +221,7 @@ impl Audit {
     }
 }
 
-/// Why a receiver has not got a batch. No variant has the path of a URL.
+/// Why a batch was not delivered to a receiver. No variant contains the path of a URL.
 #[derive(Debug, thiserror::Error)]
 enum DeliveryError {
     #[error(transparent)]
@@ -278,8 +279,8 @@ impl Sender {
         }
     }
 
-    /// Sends the next page after `sent`, and returns the serial up to which the receiver then has
-    /// all records.
+    /// Sends the next page of records after `sent`. Returns the serial number up to which the
+    /// receiver now has all records.
     async fn send_batch(&self, sent: Timestamp) -> Result<Timestamp, DeliveryError> {
         let page = self.log.read(Query { after: Some(sent), ..Query::default() }).await?;
         let until = page.next.unwrap_or(page.newest).max(sent);
@@ -322,7 +323,8 @@ fn cursor_path(log: &AuditLog, id: ReceiverId) -> PathBuf {
     log.directory().join(format!("sent-{id}"))
 }
 
-/// A cursor that is old or lost only makes records come twice, so it is not synced.
+/// Saves the cursor without syncing it, because a stale or lost cursor only causes duplicate
+/// deliveries.
 async fn save_cursor(path: PathBuf, sent: Timestamp) {
     let text = sent.0.to_string();
     let write =

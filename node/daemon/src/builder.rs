@@ -1,5 +1,5 @@
-//! Joins the build cache of this node to those of the other nodes, and to the clean-up after
-//! stacks.
+//! Connects this node's build cache to the caches of the other nodes, and to the cleanup for
+//! removed stacks.
 
 use futures_util::future::BoxFuture;
 use shoal_agent::images::{Spread, StackCaches};
@@ -16,7 +16,7 @@ struct Neighbours(Spread);
 
 struct OwnCache(Weak<Builder>);
 
-/// A builder that gives steps to the cluster and takes steps from it.
+/// Returns a builder that shares cached steps with the rest of the cluster, in both directions.
 pub(crate) fn builder(engine: EngineHandle, spread: &Spread) -> Arc<Builder> {
     let builder = Arc::new(Builder::new(engine));
     builder.set_neighbours(Arc::new(Neighbours(spread.clone())));

@@ -28,13 +28,16 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep, timeout_at};
 
-/// How often the daemon looks whether a backup is wanted. That reads only its own memory.
+/// How often the daemon checks whether a backup has been requested. The check reads only the
+/// daemon's own memory.
 const PERIOD: Duration = Duration::from_millis(500);
-/// How long a backup waits for images from other nodes. The next one finds those that have arrived.
+/// How long a backup waits for images from other nodes. Images that arrive later are included in
+/// the next backup.
 const GATHERING_MAX: Duration = Duration::from_secs(30 * 60);
-/// The most attempts at one restore test. It is retried if it fails while a new backup is made.
+/// The maximum number of attempts for one restore test. A test is retried if it fails while a new
+/// backup is being created.
 const RESTORE_TEST_ATTEMPTS_MAX: u32 = 3;
-/// The most that the store keeps of a failure or a warning.
+/// The maximum length of a failure or warning message in the store.
 const TEXT_CHARS_MAX: usize = 1000;
 
 /// The parts of the daemon that the backups need.
@@ -44,7 +47,7 @@ pub(crate) struct ClusterBackups<'a> {
     pub(crate) spread: &'a Spread,
 }
 
-/// A way to find out whether the backups come back.
+/// A kind of test that verifies that the backups can be restored.
 #[derive(Debug, Clone, Copy)]
 enum Trial {
     /// restic checks the repository.
@@ -71,7 +74,7 @@ enum BackupError {
 }
 
 impl BackupError {
-    /// The error as the store keeps it.
+    /// Converts the error to the form in which the store persists it.
     fn report(self) -> ReportedError {
         ReportedError::new(printable(&chain(&self), TEXT_CHARS_MAX))
     }
@@ -86,7 +89,7 @@ impl Trial {
         }
     }
 
-    /// The repository, if the trial is due or wanted.
+    /// Returns the repository if this check or restore test is due or has been requested.
     fn due_in(self, state: &State) -> Option<&Repository> {
         let cluster = state.cluster().filter(|_| state.feature_level() >= level::V0_2)?;
         let policy = cluster.backup_policy.as_ref()?;
@@ -104,12 +107,14 @@ impl Trial {
 }
 
 impl ClusterBackups<'_> {
-    /// Never returns. No backup waits for a check or a restore test.
+    /// Runs the backup, check and restore test loops. Never returns. A backup never waits for a
+    /// check or a restore test.
     pub(crate) async fn run(&self) {
         tokio::join!(self.back_up(), self.try_out(Trial::Check), self.try_out(Trial::RestoreTest));
     }
 
-    /// A trial stays due until its end is recorded, so a new leader makes it again.
+    /// Runs a check or restore test whenever one is due. It stays due until its result is recorded,
+    /// so after a failover the new leader runs it again.
     async fn try_out(&self, trial: Trial) {
         loop {
             shoal_spawn::beat::pause(PERIOD).await;
@@ -172,8 +177,8 @@ impl ClusterBackups<'_> {
             };
             let Err(err) = Box::pin(self.restore(from, None)).await else { return Ok(()) };
             attempts += 1;
-            // A concurrent backup may have removed the one being tested, or moved its data. So this
-            // waits for it to end, and retries if there is a newer backup.
+            // A concurrent backup may have removed the backup under test, or moved its data. So
+            // wait for the concurrent backup to finish, and retry if there is a newer backup.
             let running = wanted(&manager.store().view());
             while running.is_some() && wanted(&manager.store().view()) == running {
                 sleep(PERIOD).await;
@@ -186,8 +191,8 @@ impl ClusterBackups<'_> {
         }
     }
 
-    /// A backup stays wanted in the store until its end is recorded, so a new leader makes it
-    /// again.
+    /// Runs the requested backups. A request stays in the store until its result is recorded, so
+    /// after a failover the new leader runs the backup again.
     async fn back_up(&self) {
         loop {
             shoal_spawn::beat::pause(PERIOD).await;
@@ -231,8 +236,8 @@ impl ClusterBackups<'_> {
         let order = order(&state, node_id)?;
         let credentials = state.credentials_of(&order.policy.repository)?;
         let at = SystemTime::now().into();
-        // The state is worth more than any image, so it is backed up without those that can't be
-        // had.
+        // The cluster state is more important than any image, so the backup continues without the
+        // images that are unavailable.
         let mut images = BTreeMap::<_, BTreeSet<_>>::new();
         let mut lacking = Vec::new();
         let deadline = Instant::now() + GATHERING_MAX;
@@ -262,8 +267,8 @@ impl ClusterBackups<'_> {
         Ok(made.await?)
     }
 
-    /// Checks a backup. With `options`, loads its images, and makes this node the only manager of
-    /// its cluster.
+    /// Validates a backup. With `options`, also loads the backup's images, and makes this node the
+    /// only manager of the restored cluster.
     pub(crate) async fn restore(
         &self,
         from: StateRepository,
@@ -285,7 +290,8 @@ impl ClusterBackups<'_> {
                 "this node is in a cluster: restore from a repository on a machine that is in none";
             return Err(RpcError::new(ErrorCode::FailedPrecondition, text));
         }
-        // The images come first: until the state is in place, the command can be repeated.
+        // The images are loaded first, because the command can be retried until the state has been
+        // restored.
         found.load_images(self.engine).await.map_err(failed)?;
         self.lifecycle.restore(bytes, key, options).await
     }
@@ -313,7 +319,8 @@ fn wanted(state: &State) -> Option<OperationId> {
     state.cluster()?.backups.wanted
 }
 
-/// The images that services run or can roll back to, each with whether one runs it.
+/// Returns the images that services run or can roll back to, each with whether a service currently
+/// runs it.
 fn image_names(state: &State) -> BTreeMap<Reference, bool> {
     let services = || state.services().filter(|it| !it.pending_delete);
     let all = services().flat_map(|it| it.specs()).map(|spec| (spec, false));

@@ -1,15 +1,15 @@
-//! Keeps the daemon's memory close to what is in use. The `shoal` binary takes large blocks from
-//! the C library's heap, and small ones from mimalloc.
+//! Keeps the daemon's resident memory close to what it actually uses. The `shoal` binary allocates
+//! large blocks from the C library's heap, and small ones from mimalloc.
 
 use std::time::Duration;
 
-/// How long freed memory may stay with the process. Until then it is used again without page
-/// faults.
+/// How long freed memory may stay in the process before it is returned to the kernel. Until then it
+/// can be reused without page faults.
 const TRIM_PERIOD: Duration = Duration::from_secs(10);
-/// A block of this size gets a mapping of its own, which ends with it. Buffers for layers and
-/// volumes are smaller.
+/// A block of at least this size gets its own memory mapping, which is unmapped when the block is
+/// freed. Buffers for layers and volumes are smaller.
 const MAPPED_BYTES_MIN: libc::c_int = 2 << 20;
-/// With this much free memory at its end, the heap shrinks at once.
+/// The heap shrinks immediately when this much memory at its top is free.
 const FREE_BYTES_MAX: libc::c_int = 32 << 20;
 
 /// Makes all threads share one heap. It must be called before any thread is started.
@@ -22,7 +22,7 @@ pub(crate) fn configure() {
     }
 }
 
-/// Returns the heap's free pages to the kernel, again and again.
+/// Periodically returns the heap's free pages to the kernel.
 pub(crate) async fn keep_trimmed() {
     loop {
         shoal_spawn::beat::pause(TRIM_PERIOD).await;

@@ -6,20 +6,21 @@
 //! # Modules
 //!
 //! * [`main`] runs the process, and `process` starts and stops all its parts.
-//! * [`Lifecycle`] creates, joins, resumes and leaves a cluster, follows promotion and demotion,
-//!   and renews the node's certificate. `lifecycle/state.rs` holds the one state that the API and
-//!   both ports read. `lifecycle/keys.rs` seals the keys of a manager, and `lifecycle/recovery.rs`
-//!   makes a manager the only one of its cluster (docs/guides/recovery.md).
+//! * [`Lifecycle`] creates, joins, resumes and leaves a cluster, handles promotion and demotion,
+//!   and renews the node's certificate. `lifecycle/state.rs` holds the single node state that the
+//!   API and both ports read. `lifecycle/keys.rs` seals a manager's keys, and
+//!   `lifecycle/recovery.rs` makes a manager the only manager of its cluster
+//!   (docs/guides/recovery.md).
 //! * [`Machine`] is everything that the lifecycle needs from its machine. `linux` implements it
 //!   with QUIC, the engine and the overlay, and the simulation has an implementation of its own.
 //! * `linux/events.rs` passes the events of the manager to the node's history.
 //! * `linux/disk` reserves the last free disk space for application data, and never touches a
 //!   volume. `reserve.rs` reserves disk space so that the node can start on a full disk.
-//! * `audit` says whether this manager records requests, and sends its audit log to receivers.
+//! * `audit` decides whether this manager records requests, and sends its audit log to receivers.
 //! * `heap` returns freed buffers to the kernel.
 //! * `config` describes the flags and `daemon.json` in one table. See docs/reference/daemon.md.
-//! * `ops` implements the API's other interfaces with the lifecycle and the manager.
-//!   `linux/bulk_port.rs` hands the questions of managers to `shoal_queries`.
+//! * `ops` implements the API's other interfaces on top of the lifecycle and the manager.
+//!   `linux/bulk_port.rs` passes queries from managers to `shoal_queries`.
 //!
 //! # What it never does
 //!
@@ -31,8 +32,9 @@
 //! * Writing `node.json` commits a membership (`lifecycle/files.rs`). After a crash the node is
 //!   therefore either wholly inside its cluster or wholly outside.
 //! * Loading the configuration changes nothing on the machine.
-//! * A daemon that stops leaves its containers running, unless the machine is shutting down. It
-//!   takes that to be so only if systemd says it, or if it gets SIGPWR (docs/reference/systemd.md).
+//! * When the daemon stops, it leaves its containers running, unless the machine is shutting down.
+//!   The daemon assumes a shutdown only if systemd reports one, or if it receives SIGPWR
+//!   (docs/reference/systemd.md).
 
 mod access_port;
 mod audit;

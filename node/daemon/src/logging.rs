@@ -17,7 +17,7 @@ use tracing_subscriber::{Registry, reload};
 /// A handle that changes the log levels at run time.
 pub(crate) type Levels = reload::Handle<Targets, Registry>;
 
-/// A text is not a list of log levels.
+/// The error for a string that is not a valid list of log levels.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid log levels: {0}")]
 pub(crate) struct InvalidLevels(tracing_subscriber::filter::ParseError);
@@ -41,7 +41,7 @@ pub(crate) fn start(log: &str, json: bool) -> Result<Levels, InvalidLevels> {
     Ok(levels)
 }
 
-/// What a line for the journal begins with, to give it the priority of `level` (sd-daemon(3)).
+/// Returns the line prefix that gives a journal entry the priority of `level` (sd-daemon(3)).
 pub(crate) fn journal_prefix(level: Level) -> &'static str {
     match level {
         Level::ERROR => "<3>",

@@ -32,7 +32,8 @@ pub trait Machine: Send + Sync + 'static {
     /// See [`PortError`].
     fn open_ports(&self, options: PortOptions) -> Result<Arc<dyn Ports>, PortError>;
 
-    /// Calls `peer` from any port, for a node whose own ports can't be opened.
+    /// Returns a connector that calls `peer` from any local port, for a node whose own ports can't
+    /// be opened.
     fn spare_caller(&self, _peer: SocketAddr) -> Option<Arc<dyn AnonymousConnector>> {
         None
     }
@@ -45,11 +46,12 @@ pub trait Machine: Send + Sync + 'static {
         managers: KnownManagers,
     ) -> Arc<dyn Overlay>;
 
-    /// Removes the cluster's networks from the machine, whichever daemon made them and however far
-    /// it got. It needs nothing of the membership. Returns whether there were any.
+    /// Removes the cluster's networks from the machine, even if another daemon created them or
+    /// created them only partly. This needs no membership data. Returns whether there were any
+    /// networks.
     async fn remove_overlay(&self) -> bool;
 
-    /// Whether the disk is nearly full, and every change of that.
+    /// Returns a receiver for whether the disk is nearly full, and for changes of that status.
     fn disk_shortage(&self) -> tokio::sync::watch::Receiver<Option<DiskShortage>> {
         tokio::sync::watch::channel(None).1
     }
@@ -67,7 +69,7 @@ pub trait Machine: Send + Sync + 'static {
         Box::pin(std::future::pending())
     }
 
-    /// Makes the cluster's volumes on this machine ordinary local ones. Their data stays.
+    /// Converts the cluster volumes on this machine to ordinary local volumes. Their data is kept.
     async fn release_volumes(&self) {}
 
     /// Whether the machine can have volumes with standby copies.
@@ -75,7 +77,8 @@ pub trait Machine: Send + Sync + 'static {
         BtrfsSupport::default()
     }
 
-    /// The programs for backups that the machine has now. `None`: it does not say.
+    /// Returns the backup programs that are currently installed, or `None` if this machine does not
+    /// report them.
     fn programs(&self) -> Option<Programs> {
         None
     }
@@ -83,13 +86,13 @@ pub trait Machine: Send + Sync + 'static {
     /// The capacity that the node offers to tasks.
     async fn resources(&self) -> Resources;
 
-    /// What the machine does for a manager that runs on it. See
+    /// Returns the services that the machine provides to a manager running on it. See
     /// [`shoal_manager::ManagerOptions::host`].
     fn manager_host(&self, _ports: &dyn Ports) -> Option<Host> {
         None
     }
 
-    /// Holds the manager's log and its key.
+    /// Returns the disk that stores the manager's Raft log and its key.
     fn raft_disk(&self) -> Arc<dyn Disk> {
         Arc::new(RealDisk)
     }
@@ -99,7 +102,7 @@ pub trait Machine: Send + Sync + 'static {
         Arc::new(FileDisk::new(directory))
     }
 
-    /// Holds one file of the agent's last network state.
+    /// Returns the storage for one file of the agent's last network state.
     fn network_disk(&self, directory: &Path, name: &str) -> Arc<dyn AgentDisk> {
         Arc::new(FileDisk::hasty(directory, name))
     }
@@ -112,12 +115,12 @@ pub trait Machine: Send + Sync + 'static {
         std::fs::remove_dir_all(directory)
     }
 
-    /// The time for the manager and for certificates.
+    /// Returns the clock for the manager and for certificates.
     fn wall_clock(&self) -> Arc<dyn WallClock> {
         Arc::new(SystemClock)
     }
 
-    /// The time for statuses and leases.
+    /// Returns the clock for statuses and leases.
     fn agent_clock(&self) -> Arc<dyn AgentClock> {
         Arc::new(NodeClock)
     }
@@ -133,8 +136,8 @@ pub trait Machine: Send + Sync + 'static {
     }
 }
 
-/// Returns the managers of the node's cluster, the last leader first. There are none while no agent
-/// runs.
+/// Returns the managers of the node's cluster, with the last known leader first. The list is empty
+/// while no agent runs.
 pub type KnownManagers = Arc<dyn Fn() -> Vec<ManagerPeer> + Send + Sync>;
 
 /// The identity and addresses of the node whose overlay starts.
@@ -142,7 +145,7 @@ pub type KnownManagers = Arc<dyn Fn() -> Vec<ManagerPeer> + Send + Sync>;
 pub struct MeshPlace {
     pub node_id: NodeId,
     pub cluster_id: ClusterId,
-    /// Where WireGuard is reached, unless the machine has a port of its own.
+    /// The address at which WireGuard is reached, unless this machine uses its own WireGuard port.
     pub addr: SocketAddr,
     /// The control port and the bulk port.
     pub daemon_ports: BTreeSet<u16>,
@@ -152,8 +155,8 @@ pub struct MeshPlace {
 pub struct PortOptions {
     /// The control port.
     pub listen: SocketAddr,
-    /// The bulk port. `None` takes the port after the control port, as long as no other program
-    /// needs it.
+    /// The bulk port. `None` selects the port after the control port, as long as no other program
+    /// needs that port.
     pub bulk_port: Option<u16>,
     pub key: NodeKey,
     /// Empty until a joining node has its certificate.
@@ -161,10 +164,11 @@ pub struct PortOptions {
     /// Serves the control port. Its [`RpcHandler::rights_changed`] also signals changes of
     /// `trusted_managers`.
     pub control: Arc<dyn RpcHandler>,
-    /// The managers to call. Until the node has had a session, they are those of its join.
+    /// The managers to call. Until the node has had a session, these are the managers that it
+    /// learned when it joined.
     pub managers: KnownManagers,
-    /// Only these may call the bulk port, except for pieces of images. The managers known from the
-    /// join are not included automatically, because one may have been demoted since.
+    /// Only these managers may call the bulk port, except to fetch image data. The managers learned
+    /// at the join are not included automatically, because one may have been demoted since.
     pub trusted_managers: KnownManagers,
 }
 
@@ -190,12 +194,12 @@ pub trait Ports: Send + Sync + 'static {
     /// The identity that the sockets present.
     fn identity(&self) -> &IdentityHandle;
 
-    /// The IP address of `advertised` if the machine has it, and otherwise the one from which it
-    /// would call there. `None` without a route.
+    /// Returns the IP address of `advertised` if the machine has that address, and otherwise the
+    /// machine's source address on the route to it. Returns `None` if there is no route.
     fn local_address(&self, advertised: SocketAddr) -> Option<IpAddr>;
 
-    /// The id that the firmware or the provider has given the machine. Unlike all that is on the
-    /// disk, it is not copied to a clone.
+    /// Returns the id that the firmware or the hosting provider has given the machine. Unlike the
+    /// data on the disk, this id is not copied to a clone.
     fn hardware_id(&self) -> Option<String> {
         None
     }
@@ -203,20 +207,22 @@ pub trait Ports: Send + Sync + 'static {
     /// Makes the manager's calls.
     fn control(&self) -> Arc<dyn Connector>;
 
-    /// Makes all calls other than the manager's, which use `control`.
+    /// Returns the connector for all outgoing calls except the manager's, which use `control`.
     fn calls(&self) -> Arc<dyn AnonymousConnector>;
 
-    /// Makes the connections on which a manager asks other nodes.
+    /// Returns the connector with which a manager queries other nodes.
     fn questions(&self) -> Arc<dyn Connector> {
         self.calls()
     }
 
-    /// Makes calls that last, and that outlive a few seconds of silence.
+    /// Returns the connector for long-lived calls, which survive a few seconds without a response
+    /// from the peer.
     fn long_calls(&self) -> Arc<dyn Connector> {
         self.calls()
     }
 
-    /// The number of the bulk port, which may change. `None`: there is none.
+    /// Returns a receiver for the bulk port number, which may change. Returns `None` if there is no
+    /// bulk port.
     fn bulk_port(&self) -> Option<tokio::sync::watch::Receiver<u16>> {
         None
     }
@@ -229,12 +235,12 @@ pub trait Ports: Send + Sync + 'static {
     /// Where Raft runs, which is also where the control port is served.
     fn placement(&self) -> Placement;
 
-    /// Ends all connections. The addresses are free once the ports and their connectors are
+    /// Closes all connections. The addresses are released once the ports and their connectors are
     /// dropped.
     async fn close(&self);
 }
 
-/// A node's part in networks across hosts.
+/// A node's part of the overlay networks, which span hosts.
 #[async_trait]
 pub trait Overlay: Send + Sync + 'static {
     /// Applies the network state. `None` if this machine can't have an overlay.

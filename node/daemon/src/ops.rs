@@ -1,5 +1,5 @@
-//! The daemon as the API sees it: each request goes to the lifecycle, the local manager or another
-//! node.
+//! The API's interface to the daemon. Each request is dispatched to the lifecycle, the local
+//! manager or another node.
 
 use crate::cluster_backup::ClusterBackups;
 use crate::lifecycle::{Lifecycle, join_token};
@@ -53,8 +53,9 @@ impl Daemon {
         ClusterBackups { lifecycle: &self.lifecycle, engine: &self.engine, spread: &self.spread }
     }
 
-    /// A copy of `this_node`, which has no `spread` while the node is outside of a cluster. No
-    /// service needs anything then, whatever an earlier membership has left on the disk.
+    /// Returns a copy of `this_node`, without `spread` while the node is not in a cluster. No
+    /// service needs any stored data then, regardless of what an earlier membership has left on the
+    /// disk.
     fn this_node_now(&self) -> ThisNode {
         let mut this_node = self.this_node.clone();
         if self.local().state == LocalState::Inactive {
@@ -80,8 +81,8 @@ impl LifecycleOps for Daemon {
 
     async fn join(&self, options: JoinOptions) -> Result<(), RpcError> {
         self.lifecycle.join(options).await?;
-        // The leader learns a node's name in its first session, and the user's next command may use
-        // that name. A node whose session comes later has joined all the same.
+        // Wait for the first session, because the leader learns the node's name from it, and the
+        // user's next command may use that name. The join still succeeds if the wait times out.
         if let Some(mut session) = self.lifecycle.agent().map(|agent| agent.session_state()) {
             let opened = session.wait_for(|state| *state != SessionState::Searching);
             drop(tokio::time::timeout(SESSION_WAIT_MAX, opened).await);
@@ -141,8 +142,8 @@ impl ControlOps for Daemon {
         let (manager, _) = self.lifecycle.state().require_manager()?;
         let is_login = actor.credential.is_some();
         let answering = async move { manager.control().answer_user(actor, request).await };
-        // The request runs in a spawned task, because a change of several Raft entries must not
-        // stop halfway when its client hangs up.
+        // The request runs in a spawned task, because a change that spans several Raft entries must
+        // not stop halfway when its client disconnects.
         let answering = if is_login {
             // A logged-in user may have more requests under way than the runtime has threads, so
             // these are polled on blocking threads.

@@ -16,7 +16,7 @@ use std::time::Duration;
 const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 const TLS_PORT: u16 = 2376;
 
-/// The name that the daemon was called by. It chooses the defaults, and nothing else.
+/// The name under which the daemon was invoked. It selects the defaults, and has no other effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Program {
     Shoal,
@@ -55,11 +55,11 @@ pub(crate) enum Host {
     Unix(PathBuf),
     /// `HOST:PORT`.
     Tcp(String),
-    /// One descriptor of socket activation, or all.
+    /// One descriptor from socket activation, or all of them if `None`.
     Inherited(Option<i32>),
 }
 
-/// A text is not a [`Host`].
+/// The error for a string that is not a valid [`Host`].
 #[derive(Debug, thiserror::Error)]
 #[error("invalid bind address: expected unix://PATH, tcp://HOST:PORT or fd://")]
 pub(crate) struct InvalidHost;
@@ -94,11 +94,13 @@ pub(crate) struct DaemonOptions {
     pub(crate) engine: EngineOptions,
     pub(crate) registries: RegistrySettings,
     pub(crate) spread: SpreadOptions,
-    /// Below this share of free space or inodes the node takes no new tasks. Zero: never.
+    /// The node accepts no new tasks while its free space or inodes are below this percentage. Zero
+    /// disables the check.
     pub(crate) min_free_disk_percent: u8,
-    /// The time between two samples for the history of usage.
+    /// The interval between samples in the usage history.
     pub(crate) usage_period: std::time::Duration,
-    /// Below this share of available memory the node has the condition `memory_low`. Zero: never.
+    /// The node has the condition `memory_low` while its available memory is below this percentage.
+    /// Zero disables the check.
     pub(crate) min_free_memory_percent: u8,
     pub(crate) pidfile: Option<PathBuf>,
     pub(crate) hosts: Vec<Host>,
@@ -181,7 +183,8 @@ impl DaemonOptions {
         }
     }
 
-    /// Fills in and checks what depends on several settings. An error is a key and the reason.
+    /// Fills in and validates the values that depend on several settings. An error contains the
+    /// setting's key and the reason.
     pub(crate) fn complete(&mut self) -> Result<(), (&'static str, String)> {
         if self.hosts.is_empty() {
             let socket = self.program.choose("/run/shoal/shoal.sock", DOCKER_SOCKET);
@@ -231,7 +234,8 @@ impl DaemonOptions {
 /// The settings of a [`crate::Lifecycle`].
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
-    /// Stays the same when the daemon restarts, and differs after a reboot and in a clone.
+    /// The boot id. It stays the same when the daemon restarts, and differs after a reboot and in a
+    /// clone.
     pub boot: BootId,
     pub data_root: PathBuf,
     /// The default address for `init` and `join`. A member keeps the address that it joined with.
@@ -242,7 +246,7 @@ pub struct NodeOptions {
     /// Each is `KEY[=VALUE]`.
     pub engine_labels: Vec<String>,
     pub generic_resources: GenericResources,
-    /// `None`: the port after the control port, if it is free.
+    /// The bulk port. `None` selects the port after the control port, if it is free.
     pub bulk_port: Option<u16>,
 }
 

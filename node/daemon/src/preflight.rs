@@ -8,11 +8,11 @@ use shoal_model::cluster::node::DiskShortage;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-/// The machine as the daemon's configuration file describes it. If that is refused, the defaults
-/// are used.
+/// The daemon's setup on this machine, according to its configuration file. If that file is
+/// invalid, the defaults are used.
 #[derive(Debug)]
 pub struct Preflight {
-    /// Why the configuration file is refused. `None` also if this user may not read it.
+    /// Why the configuration file is invalid. It is also `None` if this user may not read the file.
     pub config_error: Option<String>,
     pub data_root: PathBuf,
     pub disk_shortage: Option<DiskShortage>,
@@ -48,8 +48,8 @@ pub fn preflight(data_root: Option<&Path>) -> Preflight {
         .wireguard_port
         .unwrap_or_else(|| default_mesh_port(DEFAULT_DATA_PATH_PORT, docker_is_in_swarm));
     let nearest = data_root.ancestors().find(|dir| dir.exists()).unwrap_or(&data_root);
-    // If the data root is closed to this user, assume that it is in use, so that its ports cause no
-    // false alarm.
+    // If this user can't access the data root, assume that it is in use, so that a running daemon's
+    // ports are not reported as conflicts.
     let may_have = |name: &str| data_root.join(name).try_exists().unwrap_or(true);
     Preflight {
         config_error,

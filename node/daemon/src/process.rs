@@ -1,7 +1,8 @@
 //! The daemon as a process: it starts engine, lifecycle and API, and stops them on a signal.
 //!
-//! Runtimes: one for everything ordinary; one thread with real-time priority for Raft and the
-//! control port; one small runtime for the bulk port, so that a transfer never delays a heartbeat.
+//! There are three runtimes. One does all ordinary work. One has a single thread with real-time
+//! priority, for Raft and the control port. A small one serves the bulk port, so that a transfer
+//! never delays a heartbeat.
 
 use crate::config::{Config, ConfigError, Invocation};
 use crate::lifecycle::{Lifecycle, NodeRecord, agent_directory};
@@ -39,8 +40,8 @@ use std::time::SystemTime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Threads of the ordinary runtime, whatever the number of cores: the daemon waits more than it
-/// computes.
+/// The number of threads in the ordinary runtime. It does not depend on the number of cores,
+/// because the daemon mostly waits rather than computes.
 const WORKER_THREADS: usize = 2;
 
 /// Why the daemon did not start, or did not reload its configuration.
@@ -78,7 +79,7 @@ enum DaemonError {
     Reload(#[from] tracing_subscriber::reload::Error),
 }
 
-/// What ends when the daemon stops.
+/// What stops together with the daemon.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Ending {
     /// Containers keep running.
@@ -114,16 +115,18 @@ fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), Dae
     if !nix::unistd::geteuid().is_root() {
         return Err(DaemonError::NotRoot);
     }
-    // Without this file no daemon has run there, or the disk is not mounted any more.
+    // If the `format` file is missing, either no daemon has used this data root, or its disk is no
+    // longer mounted.
     if invocation.stop_containers && !config.options.engine.data_root.join("format").exists() {
         return Ok(());
     }
-    // The modes of containers' roots and of built files must not depend on who started the daemon.
+    // The umask is fixed, because the modes of container roots and of built files must not depend
+    // on who started the daemon.
     nix::sys::stat::umask(nix::sys::stat::Mode::from_bits_truncate(0o022));
     roots::check_format(&config.options.engine.data_root)?;
     shoal_spawn::beat::start();
-    // The daemon's code is locked in memory only if it could lower its OOM score, which it may not
-    // do in a container, for example.
+    // The daemon's code is locked in memory only if the daemon could lower its OOM score. That may
+    // be forbidden, for example in a container.
     let scored = shoal_engine::oom_score::protect_daemon();
     if let Err(err) = scored.and_then(|()| crate::linux::resident::lock_code()) {
         tracing::debug!(%err, "failed to protect the daemon from a lack of memory");
@@ -147,8 +150,8 @@ fn configure_and_run(invocation: &Invocation, page: ServePage) -> Result<(), Dae
         drop(shoal_spawn::spawn_on(runtime.handle(), crate::heap::keep_trimmed()));
         runtime.block_on(run(invocation, &config, &levels, inherited, page))
     };
-    // Drop this first: a process that waits for the pid file to disappear must find the data root
-    // free.
+    // The runtime is dropped before the pid file, because a process that waits for the pid file to
+    // disappear must then find the data root unlocked.
     drop(runtime);
     ended
 }
@@ -223,7 +226,7 @@ fn node_options(options: &DaemonOptions) -> Result<NodeOptions, DaemonError> {
     })
 }
 
-/// A `closing` engine starts no container.
+/// Starts the engine. If `closing` is set, the engine starts no containers.
 async fn start_engine(options: &DaemonOptions, closing: bool) -> Result<EngineHandle, DaemonError> {
     crate::reserve::Reserve::of(&options.engine.data_root).release_for_start();
     // An unreadable record is reported when the node returns to its cluster.
@@ -233,7 +236,8 @@ async fn start_engine(options: &DaemonOptions, closing: bool) -> Result<EngineHa
     started.map_err(DaemonError::Engine)
 }
 
-/// `--stop-containers`. The engine's lock on the data root refuses it while a daemon runs.
+/// Implements `--stop-containers`. While a daemon runs, this fails on the engine's lock on the data
+/// root.
 async fn only_stop_containers(options: &DaemonOptions) -> Result<(), DaemonError> {
     let engine = start_engine(options, true).await?;
     service::notify_stopping_containers();
@@ -244,8 +248,9 @@ async fn only_stop_containers(options: &DaemonOptions) -> Result<(), DaemonError
     stopped.map_err(DaemonError::StopContainers)
 }
 
-/// Ends the proxy for good, and releases the floating IPs. The machine may stay on, and without a
-/// daemon it could not release them later, so it would take traffic away from their next owner.
+/// Stops the proxy permanently, and releases the floating IPs. The machine may stay on, and without
+/// a daemon it could not release the IPs later. It would then take traffic away from their next
+/// owner.
 async fn stop_serving(floating: &FloatingHandle, proxy: &shoal_ingress::ProxyHandle) {
     release_floating(floating).await;
     proxy.stop().await;
@@ -327,8 +332,8 @@ async fn run(
     let options = &first.options;
     let stop = CancellationToken::new();
     let mut signals = Signals::new().map_err(|err| DaemonError::Signals { err })?;
-    // The sockets are opened before the engine starts, because it restarts containers that have one
-    // mounted.
+    // The sockets are opened before the engine starts, because the engine restarts containers that
+    // have one of the sockets mounted.
     let (listeners, mut sockets) =
         service::listen(options, inherited).map_err(DaemonError::Listen)?;
     sockets.iter_mut().for_each(SocketFile::keep);
@@ -346,8 +351,8 @@ async fn run(
         tracing::info!(addr = %server.addr(), "serving metrics");
         measuring = Some(shoal_spawn::spawn(server.serve(stop.clone())));
     }
-    // The API answers while the node finds its way back into its cluster. Requests about the
-    // cluster wait for that.
+    // The API serves requests while the node rejoins its cluster. Requests about the cluster wait
+    // for the rejoin.
     let resuming = shoal_spawn::spawn(lifecycle.resume());
     tracing::info!(hosts = ?options.hosts, data_root = %options.engine.data_root.display(), "serving the API");
     let serving = shoal_spawn::spawn(server.with_tunnels(tunnel_clients).serve(stop.clone()));
@@ -379,7 +384,8 @@ async fn run(
         Ok(_) => {}
         Err(_) => tracing::warn!("the API server exited with an error"),
     }
-    // The agent renews the lease of `stop` tasks, so it outlasts every wait for a client or a shim.
+    // The agent renews the lease of tasks with `--on-partition stop`, so it is shut down only after
+    // all waits for clients and shims.
     lifecycle.shutdown().await;
     if ending != Ending::Daemon {
         stop_serving(&daemon.this_node.responder.floating, &daemon.proxy).await;
@@ -439,8 +445,8 @@ fn back_up_cluster(daemon: Arc<Daemon>) -> shoal_spawn::JoinHandle<()> {
     shoal_spawn::spawn(async move { daemon.backups().run().await })
 }
 
-/// Warns of containers that have a dead socket mounted, because its daemon had no `socket-keeper`
-/// or both were killed.
+/// Warns about containers that have a dead API socket mounted. This happens if the socket's daemon
+/// had no `socket-keeper`, or if both were killed.
 async fn warn_of_lost_sockets(engine: &EngineHandle, sockets: &[SocketFile]) {
     let running = engine.list_shared(ListFilter::default()).await.unwrap_or_default();
     for container in running.iter().filter(|container| container.state.pid != 0) {
@@ -457,7 +463,8 @@ async fn warn_of_lost_sockets(engine: &EngineHandle, sockets: &[SocketFile]) {
     }
 }
 
-/// Frees the paths of the sockets. They stay open for the next daemon if a container runs on.
+/// Releases the socket paths. If any container keeps running, the sockets stay open for the next
+/// daemon.
 async fn release_sockets(engine: &EngineHandle, sockets: Vec<SocketFile>) {
     let running = engine.list_shared(ListFilter::default()).await;
     let needed = !running.is_ok_and(|running| running.is_empty());
@@ -479,8 +486,8 @@ async fn ending(signals: &Signals, options: &DaemonOptions) -> Ending {
     }
 }
 
-/// Moves traffic to other nodes if this node's proxy stops too. Everything here still works
-/// meanwhile.
+/// Moves traffic to other nodes if this node's proxy is stopping too. This node keeps working
+/// normally in the meantime.
 async fn leave_ingress(daemon: &Daemon, ending: Ending) {
     let state = daemon.engine.overlay().map(|overlay| overlay.state());
     let is_followed =
@@ -491,8 +498,8 @@ async fn leave_ingress(daemon: &Daemon, ending: Ending) {
     }
 }
 
-/// Stops all containers, if they end too. The API still serves, so attached clients get the last
-/// output and exit code.
+/// Stops all containers, if `ending` includes them. The API is still serving, so attached clients
+/// receive the last output and the exit code.
 async fn stop_containers(daemon: &Daemon, options: &DaemonOptions, ending: Ending) {
     let mut stopped = Ok(());
     let stop = Box::pin(async {
@@ -515,7 +522,7 @@ async fn stop_containers(daemon: &Daemon, options: &DaemonOptions, ending: Endin
     }
 }
 
-/// Applies all settings that can change, or none.
+/// Reloads the configuration. Either all reloadable settings are applied, or none.
 async fn reload(
     invocation: &Invocation,
     first: &Config,
@@ -586,7 +593,7 @@ impl Signals {
     /// Waits for a signal. Returns true for SIGHUP, and false for the signals that stop the daemon.
     async fn asks_for_reload(&mut self) -> bool {
         tokio::select! {
-            // SIGPWR is often followed by SIGTERM at once, and must not lose to it.
+            // SIGPWR is often followed immediately by SIGTERM, and must take priority over it.
             biased;
             _ = self.power.recv() => {
                 self.is_power_failing = true;

@@ -1,8 +1,8 @@
 //! Disk space that a node reserves, so that it can start on a full disk. Everything here blocks.
 //!
-//! The reserve is a series of directories, each with some blocks and inodes. It is released piece
-//! by piece and as late as possible, because whatever has filled the disk would use up that space
-//! too.
+//! The reserve consists of directories, called pieces, that each occupy some blocks and inodes. It
+//! is released one piece at a time and as late as possible, because whatever has filled the disk
+//! would use up the released space too.
 
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::statvfs;
@@ -24,7 +24,8 @@ const FOR_MANAGER: [u64; 2] = [6, 1];
 /// The reserve of one data root.
 pub(crate) struct Reserve(PathBuf);
 
-/// Pieces that were given up for a moment. Dropping it takes back what is still free of them.
+/// Pieces of the reserve that were released temporarily. Dropping this value reserves them again,
+/// as far as their space is still free.
 pub(crate) struct Loan {
     reserve: Reserve,
     pieces: Vec<PathBuf>,
@@ -35,7 +36,7 @@ impl Reserve {
         Self(data_root.to_owned())
     }
 
-    /// Makes the missing pieces, as far as the disk can spare them.
+    /// Creates the missing pieces of the reserve, as far as the disk has space for them.
     pub(crate) fn fill(&self, has_space: impl Fn() -> bool) {
         let is_whole = |piece: &Path| {
             piece.join("0").metadata().is_ok_and(|it| it.blocks() * 512 >= PIECE_BYTES)
@@ -68,8 +69,8 @@ impl Reserve {
         let removed = self.pieces().filter(|piece| fs::remove_dir_all(piece).is_ok());
         let removed: Vec<_> = removed.take(usize::try_from(lack).unwrap_or(0)).collect();
         if !removed.is_empty() {
-            // The directory is synced, because a file system hands freed blocks out only once its
-            // journal has their removal.
+            // The directory is synced, because a file system reuses freed blocks only after its
+            // journal has committed their removal.
             let is_synced = shoal_atomic_file::sync_dir(&self.0.join("reserve")).is_ok();
             tracing::warn!(
                 pieces = removed.len(),

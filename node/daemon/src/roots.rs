@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 const BESIDE_DOCKER: &str = "shoal";
 const DOCKER_DEFAULTS: [&str; 3] = ["/var/lib/docker", "/var/run/docker", "/run/docker"];
-/// Paths that identify a data or exec root of Docker. `shoal/engine-id` is Shoal's own, from an
-/// earlier start that found one of the other paths there.
+/// Paths that identify a data root or exec root of Docker. `shoal/engine-id` is Shoal's own file,
+/// written by an earlier start that found one of the other paths in the same root.
 const DOCKER_MARKS: [&str; 6] =
     ["overlay2", "image", "buildkit", "network/files", "libnetwork", "shoal/engine-id"];
 /// Paths that only a data root of Shoal has. Any one is enough, because a damaged disk may have
@@ -29,9 +29,9 @@ pub(crate) enum FormatError {
     OtherVersion { root: std::path::PathBuf, writer: &'static str },
 }
 
-/// Purging Docker's package may delete its directory. `dockerd` therefore uses that only if it is a
-/// file system of its own: a disk for containers, or the volume of a CI image, whose root can't
-/// hold layers.
+/// Returns the default data root. Purging Docker's package may delete Docker's directory, so
+/// `dockerd` uses that directory only if it is a separate file system. Examples are a dedicated
+/// disk for containers, and the volume of a CI image whose root file system can't store layers.
 pub(crate) fn default_data_root(is_dockerd: bool) -> &'static Path {
     use std::os::unix::fs::MetadataExt as _;
     let ours = Path::new("/var/lib/shoal");
@@ -42,8 +42,9 @@ pub(crate) fn default_data_root(is_dockerd: bool) -> &'static Path {
     if is_dockerd && is_chosen { dockers } else { ours }
 }
 
-/// The directory to use for the configured root. Both engines have `containers` and `volumes`, and
-/// each would consider the other's damaged.
+/// Returns the directory to use for the configured root: a subdirectory if the root is Docker's.
+/// Both engines have `containers` and `volumes` directories, and each would consider the other's
+/// damaged.
 pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {
     let root = if root.is_absolute() { root.to_owned() } else { std::path::absolute(root)? };
     let has = |name: &str| root.join(name).exists();
@@ -53,8 +54,8 @@ pub(crate) fn apart_from_docker(root: &Path) -> std::io::Result<PathBuf> {
     Ok(if is_dockers { root.join(BESIDE_DOCKER) } else { root })
 }
 
-/// Refuses a data root from before [`BASELINE`], and marks a new one. This runs before anything
-/// else writes there.
+/// Refuses a data root whose format is older than [`BASELINE`], and writes the format marker into a
+/// new data root. This runs before anything else writes to the data root.
 pub(crate) fn check_format(data_root: &Path) -> Result<(), FormatError> {
     let path = data_root.join("format");
     let failed = |action, err| FormatError::Mark { action, path: path.clone(), err };
@@ -65,15 +66,15 @@ pub(crate) fn check_format(data_root: &Path) -> Result<(), FormatError> {
         Err(err) if err.kind() != ErrorKind::NotFound && !state::is_damage(&err) => {
             return Err(failed("read", err));
         }
-        // Only a daemon that had accepted the `format` file can have given the engine's id a
-        // checksum. So that file was lost, and is written again.
+        // The engine id has a checksum, which only a daemon that had accepted the `format` file can
+        // have written. So the `format` file was lost, and is written again.
         Err(_) if state::has_checksum(&id) => {
             state::note_damage(&path);
             tracing::warn!(path = %path.display(), "the data root's format marker was lost");
             return mark(data_root, &path).map_err(|err| failed("write", err));
         }
-        // Every version has written the engine's id, so a data root with an id and no `format` file
-        // is from a version before that file.
+        // Every version has written the engine id, so a data root with an id and no `format` file
+        // comes from a version that predates the `format` file.
         Err(_) if id.exists() => 0,
         Err(_) => return mark(data_root, &path).map_err(|err| failed("write", err)),
     };

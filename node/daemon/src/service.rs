@@ -16,7 +16,7 @@ const INHERITED_FIRST: i32 = 3;
 /// The path of the read-only socket, relative to the run root.
 const READ_ONLY_SOCKET: &str = "read-only/shoal.sock";
 
-/// Holds this process's id until it is dropped.
+/// A pid file that contains this process's id until the value is dropped.
 pub(crate) struct PidFile {
     path: PathBuf,
     _locked: File,
@@ -82,8 +82,8 @@ pub(crate) enum ListenError {
     NotActivated,
 }
 
-/// Opens every socket of the API. Those of socket activation have no file here: the service manager
-/// keeps them.
+/// Opens every API socket. Sockets from socket activation get no file here, because the service
+/// manager owns them.
 pub(crate) fn listen(
     options: &DaemonOptions,
     mut inherited: Vec<OwnedFd>,
@@ -167,7 +167,7 @@ pub(crate) fn notify_reloading() {
 }
 
 /// Keeps the service manager from killing this process while containers use their grace periods.
-/// systemd ends any shutdown by force after the same half hour.
+/// The timeout is extended to half an hour, after which systemd ends any shutdown by force anyway.
 pub(crate) fn notify_stopping_containers() {
     notify("EXTEND_TIMEOUT_USEC=1800000000");
 }

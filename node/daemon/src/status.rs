@@ -26,18 +26,19 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// How often the machine is looked at.
+/// How often the machine's status is checked.
 const PERIOD: Duration = Duration::from_secs(2);
-/// How long a node may be without a session before that is reported. It is usually only looking for
-/// a new leader.
+/// How long a node may be without a session before that is reported. Usually such a node is only
+/// looking for a new leader.
 const SEARCH_MAX: Duration = Duration::from_secs(3);
-/// A manager finds a leader or the lost quorum within this time, unless an election is stuck.
+/// Within this time a manager either finds a leader or detects that quorum is lost, unless an
+/// election is stuck.
 const OUTCOME_WAIT_MAX: Duration = Duration::from_secs(8);
 const OUTCOME_PERIOD: Duration = Duration::from_millis(50);
-/// A kill for lack of memory is shown for this long.
+/// How long an OOM kill is shown in the status.
 const KILL_AGE_MAX: Duration = Duration::from_secs(3_600);
 
-/// Makes the status. Clones share what they know of the machine.
+/// Builds the daemon's status. Clones share their information about the machine.
 #[derive(Clone)]
 pub(crate) struct Reporter {
     lifecycle: Lifecycle,
@@ -65,8 +66,8 @@ impl Reporter {
         tokio::join!(self.follow_memory(), self.follow_moves());
     }
 
-    /// Keeps the agent informed of the unfinished moves from Docker. This is a separate loop,
-    /// because Docker may be slow to answer.
+    /// Keeps the agent informed of unfinished migrations from Docker. This is a separate loop,
+    /// because Docker may be slow to respond.
     async fn follow_moves(&self) {
         loop {
             let projects =
@@ -76,7 +77,8 @@ impl Reporter {
         }
     }
 
-    /// Measures the memory, passes on who fills the disk, and notes when conditions begin.
+    /// Measures the memory, reports which containers are filling the disk, and records when
+    /// conditions begin.
     async fn follow_memory(&self) {
         loop {
             self.lifecycle.agent().inspect(|agent| agent.describe_fillers(&self.disk.fillers()));
@@ -87,7 +89,7 @@ impl Reporter {
         }
     }
 
-    /// Ends once the status may have other conditions than at this call.
+    /// Returns a future that completes when the status conditions may have changed since this call.
     pub(crate) fn changed(&self) -> BoxFuture<'static, ()> {
         match self.lifecycle.manager() {
             Some(manager) => manager.conditions_changed(),
@@ -175,9 +177,9 @@ impl Reporter {
         found
     }
 
-    /// This machine's `Disconnected` condition, if it has lost its address and the store does not
-    /// report that yet. The store does so only once the node is down, which takes long after an
-    /// announced restart.
+    /// Returns this machine's `Disconnected` condition if the machine has lost its address and the
+    /// store does not report that yet. The store reports it only once the node is marked down,
+    /// which takes a long time after an announced restart.
     fn misplaced(&self, manager: &ManagerHandle, node_id: NodeId) -> Option<Condition> {
         let absence = self.of_machine().into_iter().find(|it| it.kind == Kind::Disconnected)?;
         let is_named = manager.store().view().node(node_id)?.status.state == NodeState::Down;
@@ -219,14 +221,14 @@ impl Reporter {
     }
 }
 
-/// Why this node does not play its part in its cluster.
+/// Why this node is not participating in its cluster.
 struct Absence {
     what: &'static str,
-    /// Empty if there is none.
+    /// The error message, or an empty string if there is none.
     error: String,
     /// The command that helps.
     command: &'static str,
-    /// For how long this is normal.
+    /// The grace period during which this absence is normal.
     grace: Duration,
 }
 
@@ -277,7 +279,7 @@ fn of_cluster(
     let leader = manager.leader();
     let stored = state.conditions().filter(|condition| concerns(&state, access, condition));
     let stored = stored.map(|condition| &**condition);
-    // Everybody must learn of a lost quorum, because the rest of the answer may then be out of
+    // A lost quorum is reported to every user, because the rest of the response may then be out of
     // date.
     let conditions: Vec<_> = stored.chain(&own).map(|it| worded_for(&state, access, it)).collect();
     let problems = write_problems(&state, &conditions);

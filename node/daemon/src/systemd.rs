@@ -1,6 +1,6 @@
-//! What the daemon needs to know of systemd: a shutdown, the containers' unit, and the journal.
+//! systemd integration: detecting a machine shutdown, the containers' unit, and the journal.
 //!
-//! All of it is optional. On a machine without systemd every answer is "no".
+//! All of this is optional. On a machine without systemd, every check returns false.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -17,8 +17,9 @@ const CONTAINERS_DIR: &str = "/sys/fs/cgroup/system.slice/shoal-containers.servi
 /// How long systemd may take to report its state.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether systemd is taking the machine down. In any doubt it is not, because a wrong "yes" stops
-/// every container. After a wrong "no", `shoal-containers.service` still stops them.
+/// Returns whether systemd is shutting the machine down. Returns false if unsure, because a false
+/// positive stops every container. After a false negative, `shoal-containers.service` still stops
+/// them.
 pub(crate) async fn is_shutting_down() -> bool {
     // This is the test of sd_booted(3).
     if !Path::new("/run/systemd/system").is_dir() {

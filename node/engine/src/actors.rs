@@ -8,7 +8,7 @@ pub(crate) const MAILBOX_CAPACITY: usize = 64;
 /// Threads that container actors share.
 const CONTAINER_ARBITERS: usize = 2;
 
-/// Declares a message and the type of its answer.
+/// Declares a message and its response type.
 macro_rules! message {
     ($name:ty => $answer:ty) => {
         impl actix::Message for $name {
@@ -22,7 +22,7 @@ pub(crate) use message;
 #[derive(Debug)]
 pub(crate) struct Arbiters {
     system: System,
-    /// Supervisor, images, pulls, volumes and events.
+    /// The thread for the supervisor, image, pull, volume and event actors.
     shared: ArbiterHandle,
     containers: Vec<ArbiterHandle>,
 }
@@ -78,9 +78,9 @@ fn start_arbiter() -> std::io::Result<ArbiterHandle> {
 
 /// Ends the process when its owner is dropped by a panic.
 ///
-/// A panic in a handler takes the arbiter and every actor on it, and nothing would start them
-/// again: the daemon would live on, deaf. So it ends at once, is started again, and finds its
-/// containers by their shims.
+/// A panic in a handler kills the arbiter and every actor on it, and nothing would restart them.
+/// The daemon would keep running but stop responding. So the process aborts immediately, is
+/// restarted, and recovers its containers through their shims.
 #[derive(Debug, Default)]
 pub(crate) struct AbortOnPanic(());
 

@@ -1,4 +1,4 @@
-//! Remembers the memory that the latest builds of this node have needed. It writes no file.
+//! Remembers how much memory this node's most recent builds needed. The data is not persisted.
 
 use parking_lot::Mutex;
 use shoal_model::monitoring::readings::BUILDS_MAX;
@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 /// largest step may have been cached.
 const SHRINK_DIVISOR: u64 = 8;
 
-/// The repository of each build's image with its need in bytes, the latest last.
+/// The image repository of each build with its memory need in bytes, oldest first.
 #[derive(Debug, Default)]
 pub struct BuildNeeds(Mutex<VecDeque<(String, u64)>>);
 
 impl BuildNeeds {
-    /// Takes the peak of a build that has ended.
+    /// Records the peak memory usage of a finished build.
     pub fn note(&self, repository: String, peak_bytes: u64) {
         let mut all = self.0.lock();
         let index = all.iter().position(|(known, _)| *known == repository);
@@ -24,7 +24,8 @@ impl BuildNeeds {
         }
     }
 
-    /// The needs as a [`shoal_model::monitoring::readings::MemoryReading`] has them.
+    /// Returns the memory needs in the format of a
+    /// [`shoal_model::monitoring::readings::MemoryReading`].
     pub fn all(&self) -> BTreeMap<String, i64> {
         self.0.lock().iter().map(|(name, bytes)| (name.clone(), bytes.cast_signed())).collect()
     }

@@ -1,4 +1,4 @@
-//! Time and random ids: the two things that this crate takes from outside on its own.
+//! Time and random ids: the only two external inputs that this crate reads directly.
 
 use rand::Rng as _;
 use shoal_model::{ContainerId, Timestamp};
@@ -9,8 +9,8 @@ pub(crate) fn now() -> Timestamp {
     SystemTime::now().into()
 }
 
-/// The time since the boot, by the clock of fencing deadlines. If that can't be read, every
-/// deadline counts as over.
+/// Returns the time since boot, on the clock that fencing deadlines use. If the clock can't be
+/// read, every deadline counts as expired.
 pub(crate) fn boottime() -> Duration {
     nix::time::ClockId::CLOCK_BOOTTIME.now().map_or(Duration::MAX, Duration::from)
 }
@@ -31,8 +31,8 @@ fn random_bytes() -> [u8; 32] {
     bytes
 }
 
-/// Reads a time as Docker's API takes it: RFC 3339, seconds since the epoch with an optional
-/// fraction, or the time that has passed since then, as in `1h30m`.
+/// Parses a time in a format that Docker's API accepts: RFC 3339, seconds since the epoch with an
+/// optional fraction, or a duration before now, such as `1h30m`.
 pub fn parse_time(text: &str) -> Option<Timestamp> {
     Timestamp::parse(text, now())
 }

@@ -1,7 +1,7 @@
 //! Records on disk: a format version and a value, written to a temporary name and renamed.
 //!
 //! Every file has a checksum. The record of a container, a volume, a network or a log queue also
-//! has a spare, because nothing else knows what it says.
+//! has a spare copy, because its content can't be reconstructed from anything else.
 
 use crate::error::{EngineError, Result};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -35,7 +35,7 @@ struct VersionOnly {
     version: u32,
 }
 
-/// Writes a record so that a reader finds the old or the new one, never a part.
+/// Writes a record atomically, so that a reader sees either the old or the new record.
 pub(crate) fn write_record<T: Serialize>(
     path: &Path,
     record: &T,
@@ -130,7 +130,8 @@ fn decode<T: DeserializeOwned>(path: &Path, bytes: &[u8]) -> Result<T> {
     Ok(envelope.record)
 }
 
-/// Whether a record that can't be read is a whole one of another version of this program.
+/// Returns whether an unreadable record is intact, but was written by another version of this
+/// program.
 pub(crate) fn is_of_other_version(path: &Path) -> bool {
     let read = state::read(path).ok();
     let version: Option<VersionOnly> = read.and_then(|bytes| serde_json::from_slice(&bytes).ok());
@@ -164,7 +165,7 @@ pub(crate) fn create_dir_all(path: &Path, mode: u32) -> Result<()> {
         .map_err(EngineError::disk("create", path))
 }
 
-/// Removes a directory with all that is in it; one that is not there is fine.
+/// Removes a directory recursively. A missing directory is not an error.
 pub(crate) fn remove_dir_all(path: &Path) -> Result<()> {
     shoal_tree::remove_tree(path).map_err(EngineError::disk("remove", path))
 }

@@ -1,4 +1,4 @@
-//! The engine's start and end.
+//! Engine startup and shutdown.
 
 use crate::actors::Arbiters;
 use crate::build_needs::BuildNeeds;
@@ -29,7 +29,7 @@ use shoal_image::{ImageStore, ImageStoreOptions};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
-/// Everything that a handle leads to.
+/// The engine state that all handles share.
 pub(crate) struct Engine {
     pub(crate) env: Arc<Env>,
     pub(crate) supervisor: Addr<Supervisor>,
@@ -60,7 +60,8 @@ impl Engine {
         let volumes =
             arbiters.start_shared(VolumeActor::new(volume_dir.clone(), volumes, events.clone()));
         let drivers = Drivers { plugins: Plugins::default(), volumes: volumes.clone() };
-        // The handshakes begin now, so that the node's first description has the plugins.
+        // The plugin handshakes are started now, so that the node's first description includes the
+        // plugins.
         drivers.plugins.known();
         let env = Arc::new(Env {
             sources: Sources::new(
@@ -110,7 +111,7 @@ impl Engine {
         Ok(engine)
     }
 
-    /// Starts the loops that look after a full node. They end with the engine.
+    /// Starts the loops that handle resource shortages on the node. They stop with the engine.
     fn watch_shortages(&self) {
         let Self { env, supervisor, .. } = self;
         let node = &env.node_group;
@@ -122,8 +123,8 @@ impl Engine {
 
     async fn recover(&self) -> Result<()> {
         let mut found = recover::recover(&self.env).await?;
-        // The oldest containers come first. A container is younger than those it depends on, so
-        // they are already waiting to start when it checks them.
+        // The oldest containers come first. A container is younger than its dependencies, so those
+        // are already waiting to start when it checks them.
         found.sort_by_key(|one| one.parts.record.created);
         crate::logging::queue::Queue::resume_orphans(&self.env.options.data_root);
         let running: Vec<_> = found
@@ -148,7 +149,7 @@ impl Engine {
         Ok(())
     }
 
-    /// Ends the actors; the shims go on.
+    /// Stops the actors. The shims keep running.
     pub(crate) async fn stop(&self) {
         let idle = matches!(self.counts().await, Ok([_, 0, 0, _]));
         if let Err(err) = self.env.networks.close(idle).await {

@@ -10,19 +10,19 @@ use std::path::PathBuf;
 pub enum ErrorKind {
     /// The named object does not exist.
     NotFound,
-    /// The object's state or another object forbids it.
+    /// The operation conflicts with the object's state or with another object.
     Conflict,
     /// The request itself is wrong: the user must change it.
     InvalidArgument,
     /// The object is already in the wanted state.
     NotModified,
-    /// Can't be done now: the engine stops, the disk is full, a registry can't be reached. Trying
-    /// later may help.
+    /// A temporary failure, such as the engine shutting down, a full disk, or an unreachable
+    /// registry. Retrying later may help.
     Unavailable,
     Forbidden,
     /// A valid request for something that this engine does not do.
     NotImplemented,
-    /// Our fault or the machine's.
+    /// A bug in the engine, or a failure of the machine.
     Internal,
 }
 
@@ -47,7 +47,7 @@ pub enum EngineError {
          (or rename) that container to be able to reuse that name."
     )]
     NameTaken { name: String, holder: ContainerId },
-    /// Not a name for a container.
+    /// The name is not a valid container name.
     #[error("Invalid container name ({name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed")]
     BadName { name: String },
     /// A host port is already in use.
@@ -57,10 +57,10 @@ pub enum EngineError {
     PortTaken {
         address: IpAddr,
         port: u16,
-        /// Container name, or `another process on this host`.
+        /// The owner of the port: a container name, or `another process on this host`.
         holder: String,
     },
-    /// The object's state forbids it.
+    /// The operation conflicts with the object's state.
     #[error("{message}")]
     Conflict {
         /// A sentence that names the object.
@@ -75,7 +75,7 @@ pub enum EngineError {
     /// A field of the request is wrong.
     #[error("invalid {field}: {reason}")]
     Invalid {
-        /// The field in the user's words.
+        /// The field's name as the user knows it.
         field: String,
         reason: String,
     },
@@ -85,7 +85,7 @@ pub enum EngineError {
     /// A valid request for something that this engine does not do.
     #[error("{field} is not supported: {reason}")]
     Unsupported {
-        /// The field in the user's words.
+        /// The field's name as the user knows it.
         field: String,
         /// Why, and what to do.
         reason: String,
@@ -100,7 +100,7 @@ pub enum EngineError {
     /// The container's process could not be started.
     #[error("failed to create task for container: {reason}")]
     Start {
-        /// 126: not executable; 127: not found; 128: else.
+        /// 126 if the program is not executable, 127 if it was not found, and 128 otherwise.
         exit_code: i32,
         /// The kernel's error number, if a system call has failed.
         errno: Option<i32>,
@@ -126,8 +126,8 @@ pub enum EngineError {
         /// The text of the error with all of its causes.
         message: String,
     },
-    /// A setting of a container or volume can't be honoured. Programs compare the whole text with
-    /// Docker's.
+    /// A setting of a container or volume can't be honoured. The message must match Docker's
+    /// exactly, because programs compare the whole text.
     #[error("{message}")]
     Setting { kind: ErrorKind, message: String },
     /// The network could not be set up.
@@ -140,7 +140,7 @@ pub enum EngineError {
     /// A network that neither this engine nor the cluster has.
     #[error("network {name} not found")]
     NoNetwork { name: String },
-    /// The managers gave the container no addresses.
+    /// The managers did not allocate addresses for the container.
     #[error("could not attach to network {name}: {reason}")]
     Attach {
         name: String,
@@ -148,10 +148,10 @@ pub enum EngineError {
         /// The error from the managers, or from an intermediary.
         reason: String,
     },
-    /// The node has no networks of the cluster, for now.
+    /// The cluster's networks are temporarily unavailable on this node.
     #[error("cluster networks are not available on this node: {reason}")]
     NoOverlay { reason: &'static str },
-    /// This machine can't have the cluster's networks.
+    /// This machine does not support the cluster's networks.
     #[error("this node has no cluster networks: {reason}")]
     OverlayRefused { reason: String },
     /// A request to the container's shim failed.
@@ -162,7 +162,7 @@ pub enum EngineError {
         /// The text of the error with all of its causes.
         reason: String,
     },
-    /// The cluster keeps containers from a volume, for now.
+    /// The cluster temporarily blocks containers from using a volume.
     #[error("volume `{name}` is not available: {reason}")]
     VolumeWithheld { name: String, reason: &'static str },
     /// A container whose record is lost still runs on a volume.
@@ -171,7 +171,7 @@ pub enum EngineError {
          machine (PostgreSQL needs `kill -INT {pid}`), or reboot the machine"
     )]
     StrayWriter { name: String, pid: u32 },
-    /// A volume plugin is not there or does not answer. It may be about to start.
+    /// A volume plugin is missing or does not respond. It may be about to start.
     #[error("{message}")]
     PluginAbsent { kind: ErrorKind, message: String },
     /// A listener was too slow for the bounded queue.
@@ -182,7 +182,7 @@ pub enum EngineError {
     /// The engine is stopping, or has stopped.
     #[error("the engine is shutting down")]
     ShuttingDown,
-    /// Work on a blocking thread did not come back.
+    /// Work on a blocking thread did not return a result.
     #[error("the engine operation `{what}` was aborted")]
     WorkLost {
         /// The attempted operation.
@@ -208,7 +208,8 @@ impl EngineError {
             Self::NoFile { .. } => ErrorKind::NotFound,
             Self::NotModified { .. } => ErrorKind::NotModified,
             Self::Start { exit_code, .. } => {
-                // Docker answers 400 when the image's command is at fault, 500 when the machine is.
+                // Docker returns status 400 if the image's command caused the failure, and 500 if
+                // the machine did.
                 if matches!(exit_code, 126 | 127) {
                     ErrorKind::InvalidArgument
                 } else {
@@ -250,17 +251,17 @@ impl EngineError {
         Self::Setting { kind: ErrorKind::InvalidArgument, message: message.into() }
     }
 
-    /// A field of the request asks for something that is not there.
+    /// Creates an error for a request field that asks for an unsupported feature.
     pub(crate) fn unsupported(field: impl Into<String>, reason: impl Into<String>) -> Self {
         Self::Unsupported { field: field.into(), reason: reason.into() }
     }
 
-    /// The object's state forbids it.
+    /// Creates an error for an operation that conflicts with the object's state.
     pub(crate) fn conflict(message: impl ToString) -> Self {
         Self::Conflict { message: message.to_string() }
     }
 
-    /// A refusal of any class; `message` is the whole text.
+    /// Creates an error of any kind. `message` is the complete error text.
     pub(crate) fn refused(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self::Setting { kind, message: message.into() }
     }

@@ -21,7 +21,7 @@ pub enum ContainerStatus {
     Created,
     Running,
     Paused,
-    /// Ended; waits for its restart.
+    /// The container has exited, and is waiting to be restarted.
     Restarting,
     /// Is being removed.
     Removing,
@@ -32,7 +32,7 @@ pub enum ContainerStatus {
 }
 
 impl ContainerStatus {
-    /// The word in Docker's API.
+    /// Returns the name used in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Created => "created",
@@ -45,7 +45,8 @@ impl ContainerStatus {
         }
     }
 
-    /// Has a process, or waits for its restart. Docker calls both "running".
+    /// Returns whether the container has a process or is waiting to be restarted. Docker calls both
+    /// "running".
     pub const fn is_active(self) -> bool {
         self.is_running() || matches!(self, Self::Restarting)
     }
@@ -77,7 +78,7 @@ pub enum HealthStatus {
 }
 
 impl HealthStatus {
-    /// The word in Docker's API.
+    /// Returns the name used in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Starting => "starting",
@@ -92,9 +93,10 @@ impl HealthStatus {
 pub struct HealthProbe {
     pub start: Timestamp,
     pub end: Timestamp,
-    /// Zero: healthy. -1: it could not be run or took too long.
+    /// The probe's exit code. Zero means healthy, and -1 means that the probe could not be run or
+    /// timed out.
     pub exit_code: i32,
-    /// The beginning of its output.
+    /// The beginning of the probe's output.
     pub output: String,
 }
 
@@ -108,7 +110,7 @@ pub struct Health {
     pub log: Vec<HealthProbe>,
 }
 
-/// The changing part of a container.
+/// The runtime state of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerState {
     pub status: ContainerStatus,
@@ -119,15 +121,15 @@ pub struct ContainerState {
     /// Why the container could not be started or can't be controlled. It is empty if nothing is
     /// wrong.
     pub error: String,
-    /// Whether the container's shim or record is not understood. Then it can only be killed and
-    /// removed.
+    /// Whether this engine can't understand the container's shim or record. Such a container can
+    /// only be killed and removed.
     pub uncontrollable: bool,
-    /// The kernel killed it for memory in its last run.
+    /// Whether the kernel OOM-killed the container in its last run.
     pub oom_killed: bool,
     /// The last out-of-memory kill of any of the container's processes, in its present or last run.
     pub memory_kill: Option<MemoryKill>,
-    /// Whether the last run neither exited on its own nor was stopped on request: its lease ran
-    /// out, the daemon ended it, or its shim or machine is gone.
+    /// Whether the last run neither exited on its own nor was stopped on request. That is the case
+    /// if its lease expired, the daemon stopped it, or its shim or machine went away.
     pub interrupted: bool,
     /// Whether the last run was interrupted because its fencing deadline was not renewed.
     pub fenced: bool,
@@ -150,7 +152,7 @@ pub enum MountPointKind {
 }
 
 impl MountPointKind {
-    /// The word in Docker's API.
+    /// Returns the name used in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Bind => "bind",
@@ -180,9 +182,9 @@ pub struct MountPoint {
     pub anonymous: bool,
     /// Fill an empty volume with the image's content.
     pub copy_up: bool,
-    /// A missing source directory is made (the short form of a bind).
+    /// Whether a missing source directory is created, as it is for the short form of a bind mount.
     pub create_source: bool,
-    /// The part of `source` that is mounted; empty: all of it.
+    /// The subpath of `source` that is mounted. If it is empty, all of `source` is mounted.
     pub subpath: String,
     pub submounts: crate::config::mount::Submounts,
     /// The volume is a file system that is mounted on `source` only while it is in use.
@@ -194,7 +196,7 @@ pub struct MountPoint {
 }
 
 impl MountPoint {
-    /// Whether the container can keep data there.
+    /// Returns whether the container can persist data in this mount.
     pub fn holds_data(&self) -> bool {
         self.writable
             && match self.kind {
@@ -204,8 +206,8 @@ impl MountPoint {
             }
     }
 
-    /// Whether it is a volume with a copy of an uploaded bind mount, which comes from the image
-    /// `image_id`.
+    /// Returns whether this is a volume that contains a copy of an uploaded bind mount. The copy
+    /// comes from the image `image_id`.
     pub fn is_project_copy(&self) -> bool {
         self.kind == MountPointKind::Volume && !self.image_id.is_empty()
     }
@@ -224,7 +226,7 @@ pub struct Endpoint {
     /// Name of the network.
     pub network: String,
     pub network_id: String,
-    /// Address in the container; `None` for host and none.
+    /// The container's IPv4 address, or `None` in the networks `host` and `none`.
     pub address: Option<Ipv4Addr>,
     /// Bits of the network's prefix.
     pub prefix_len: u8,
@@ -234,11 +236,11 @@ pub struct Endpoint {
     /// Bits of the network's IPv6 prefix.
     pub ipv6_prefix_len: u8,
     pub ipv6_gateway: Option<Ipv6Addr>,
-    /// `02:42:…`; empty for host and none.
+    /// The MAC address, such as `02:42:…`. It is empty in the networks `host` and `none`.
     pub mac: String,
-    /// Additional names that it answers to in the network.
+    /// The container's additional DNS names in the network.
     pub aliases: Vec<String>,
-    /// All names that it answers to.
+    /// All DNS names of the container in the network.
     pub dns_names: Vec<String>,
     pub driver: Driver,
     /// Name inside, `eth0`.
@@ -258,17 +260,17 @@ pub struct PublishedPort {
     /// The port inside the container.
     pub container: ContainerPort,
     pub host_ip: IpAddr,
-    /// Host port, chosen; zero in a routed network, which uses none.
+    /// The chosen host port. It is zero in a routed network, which uses no host port.
     pub host_port: u16,
 }
 
-/// The network side of a container.
+/// A container's network settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NetworkSettings {
-    /// Attachments; empty when it does not run.
+    /// The container's network attachments. The list is empty when the container is not running.
     pub endpoints: Vec<Endpoint>,
     pub ports: Vec<PublishedPort>,
-    /// Where its network namespace is pinned.
+    /// The path at which the container's network namespace is pinned.
     pub sandbox: Option<PathBuf>,
 }
 
@@ -303,12 +305,12 @@ pub struct ContainerInfo {
     pub resolv_conf_path: PathBuf,
     /// Exec instances that have not ended.
     pub exec_ids: Vec<ExecId>,
-    /// Directory with the container's own writes.
+    /// The directory of the container's writable layer.
     pub upper_dir: PathBuf,
 }
 
-/// A container's rank. It is derived and never stored, so containers that older versions created
-/// have one too.
+/// Returns a container's priority. It is derived and never stored, so containers that older
+/// versions created have one too.
 pub(crate) fn rank(config: &ContainerConfig, mounts: &[MountPoint]) -> Option<Priority> {
     match config.owner {
         Owner::User => config.is_build_step.then_some(Priority::Chore),
@@ -331,7 +333,7 @@ impl ContainerInfo {
     }
 }
 
-/// An exec instance: 256 random bits as 64 hexadecimal digits.
+/// The id of an exec instance: 256 random bits as 64 hexadecimal digits.
 pub type ExecId = String;
 
 /// Information about an exec instance.
@@ -360,7 +362,7 @@ pub struct VolumeInfo {
     /// Set by the user.
     pub labels: Labels,
     pub options: BTreeMap<String, String>,
-    /// Made for one container without a name of its own.
+    /// Whether the volume is anonymous: created for one container, without a user-given name.
     pub anonymous: bool,
     /// Containers that mount it.
     pub used_by: Vec<ContainerId>,
@@ -373,7 +375,8 @@ impl VolumeInfo {
     }
 }
 
-/// One sample of a container's use of resources. Absent controllers give zeros.
+/// One sample of a container's resource usage. Values are zero if their cgroup controller is
+/// missing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerStats {
     /// When the statistics were read.
@@ -398,13 +401,13 @@ pub struct ContainerStats {
     /// Bytes in use.
     pub memory_usage_bytes: u64,
     pub memory_peak_bytes: u64,
-    /// How often the limit was hit.
+    /// How often the memory limit was hit.
     pub memory_failures: u64,
     /// The kernel's `memory.stat`. Its keys depend on the version of cgroups.
     pub memory_counters: BTreeMap<String, u64>,
     /// Bytes of inactive file cache, which Docker's CLI subtracts.
     pub memory_inactive_file_bytes: u64,
-    /// Limit in bytes; the host's memory without one.
+    /// The memory limit in bytes, or the host's total memory if there is no limit.
     pub memory_limit_bytes: u64,
     /// Processes and threads.
     pub pids: u64,
@@ -433,7 +436,7 @@ pub struct InterfaceStats {
 /// The engine and its machine.
 #[derive(Debug, Clone)]
 pub struct EngineInfo {
-    /// The names of the volume plugins that have answered.
+    /// The names of the volume plugins that have responded.
     pub volume_plugins: Vec<String>,
     /// Containers in all.
     pub containers: usize,

@@ -5,28 +5,29 @@
 //!
 //! # Modules
 //!
-//! * `handle` has the methods that callers use, and `requests` and `info` their arguments and
-//!   answers.
-//! * `container` has the actor of a container. Its whole life is one enum, in `container/state.rs`.
-//! * `config` is what a user asks for, and `oci` turns that into the description that the runtime
-//!   runs.
+//! * `handle` has the methods that callers use. `requests` and `info` have their argument and
+//!   result types.
+//! * `container` has the container actor. A container's whole lifecycle is one enum, in
+//!   `container/state.rs`.
+//! * `config` is the configuration that a user requests, and `oci` turns it into the OCI spec that
+//!   the runtime runs.
 //! * `images`, `volume` and `network` manage the other objects. `logging` forwards logs to
 //!   collectors.
 //!
 //! # What it never does
 //!
-//! The engine knows nothing of clusters. It never forks, unshares or enters a namespace on a thread
-//! that lives on: containers belong to their shims, and outlive the engine. No mailbox is
-//! unbounded, and no actor waits for a volume plugin.
+//! The engine knows nothing of clusters. It never forks, unshares or enters a namespace on a
+//! long-lived thread. Containers belong to their shims, and outlive the engine. Every mailbox is
+//! bounded, and no actor waits for a volume plugin.
 //!
 //! # Invariants
 //!
 //! * A panic in an actor aborts the daemon, because the daemon would otherwise stay up without
 //!   answering. Containers keep running.
-//! * A start that fails leaves nothing behind. What a crash leaves in the middle of a start is
+//! * A failed start leaves nothing behind. Leftovers from a crash in the middle of a start are
 //!   cleaned up when the engine starts again.
-//! * A container's `Owner` says whether it belongs to a task. Labels never do, because any user can
-//!   set them.
+//! * A container's `Owner` determines whether it belongs to a task. Labels are never used for this,
+//!   because any user can set them.
 //! * `volume/gates.rs` is the only place that keeps a container from starting on a volume.
 
 mod actors;
@@ -101,9 +102,9 @@ pub use volume::gates::{Gate, VolumeRun};
 pub use volume::marks::GenerationMarker;
 pub use volume::staging::{LocalVolume, StagedVolume, VolumeStage};
 
-/// The running program, even after an upgrade has replaced its file. A daemon starts helpers of its
-/// own version only.
+/// The path of the running executable. It stays valid after an upgrade has replaced the file, so a
+/// daemon starts only helpers of its own version.
 pub const OWN_PROGRAM: &str = "/proc/self/exe";
 
-/// Probes that a container's health log keeps.
+/// The maximum number of probe results in a container's health log.
 pub const HEALTH_PROBES_KEPT_MAX: usize = 5;

@@ -1,4 +1,5 @@
-//! Settings of an engine. Nothing global is assumed: several engines run on one machine.
+//! The settings of an engine. Nothing is assumed to be global, because several engines may run on
+//! one machine.
 
 use crate::config::defaults::ContainerDefaults;
 use crate::config::network_options::NetworkOptions;
@@ -9,11 +10,12 @@ use std::path::PathBuf;
 /// Settings for starting an engine.
 #[derive(Debug, Clone)]
 pub struct EngineOptions {
-    /// Durable things: images, containers, volumes.
+    /// The directory for persistent data: images, containers and volumes.
     pub data_root: PathBuf,
-    /// Things that a reboot may take: namespaces, sockets.
+    /// The directory for data that need not survive a reboot, such as namespaces and sockets.
     pub run_root: PathBuf,
-    /// The daemon's unix socket, which a bind of a missing `/var/run/docker.sock` gets.
+    /// The daemon's unix socket. It is mounted in place of `/var/run/docker.sock` if a container
+    /// binds that path and the path does not exist.
     pub api_socket: Option<PathBuf>,
     /// The program that is run as `EXE shim --bundle DIR`.
     pub exe: PathBuf,
@@ -22,19 +24,19 @@ pub struct EngineOptions {
     /// Short unique tag of this engine on this machine, part of the names of kernel objects.
     pub instance: InstanceTag,
     pub registries: shoal_image::SharedRegistrySettings,
-    /// Layers that are pulled at a time, if not the store's default.
+    /// How many layers are pulled concurrently. `None` selects the store's default.
     pub layers_at_once: Option<std::num::NonZeroU16>,
-    /// Grace of containers that have none of their own.
+    /// The grace period for containers that don't set their own.
     pub stop_timeout: std::time::Duration,
-    /// Log driver of containers that name none.
+    /// The log driver for containers that don't specify one.
     pub log_driver: String,
     /// Default options of `log_driver`.
     pub log_options: BTreeMap<String, String>,
     pub network: NetworkOptions,
     /// Where the host's resolver settings are.
     pub resolv_conf: PathBuf,
-    /// The node is part of a cluster, so networks across hosts will come: starts that need them
-    /// wait.
+    /// Whether the node is part of a cluster, so that overlay networks will become available.
+    /// Container starts that need them wait until then.
     pub overlay_expected: bool,
     /// The engine runs only to stop containers: it starts none, whatever their restart policies
     /// say.
@@ -43,7 +45,7 @@ pub struct EngineOptions {
 }
 
 impl EngineOptions {
-    /// Defaults under the two roots.
+    /// Returns the default options for the given data root and run root.
     pub fn new(
         data_root: impl Into<PathBuf>,
         run_root: impl Into<PathBuf>,

@@ -1,5 +1,5 @@
-//! The daemon's defaults, checked and applied to containers; and the checks of a new container's
-//! host settings.
+//! Validates the daemon's container defaults and applies them to containers. Also validates a new
+//! container's host settings.
 
 use crate::config::apparmor;
 use crate::config::defaults::ContainerDefaults;
@@ -17,7 +17,7 @@ use shoal_runtime::IdMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// [`ContainerDefaults`], with the files that they name read.
+/// [`ContainerDefaults`], together with the content of the files that they refer to.
 #[derive(Debug)]
 pub struct Policy {
     defaults: ContainerDefaults,
@@ -67,8 +67,8 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Checks a new container, and fills in the defaults that it keeps for life. Returns the
-    /// warnings.
+    /// Validates a new container, and fills in the defaults that stay fixed for its lifetime.
+    /// Returns the warnings.
     pub(crate) fn admit(&self, config: &mut ContainerConfig) -> Result<Vec<String>> {
         let mut warnings = oci::check(config)?;
         let host = &mut config.host;

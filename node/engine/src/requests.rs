@@ -1,4 +1,4 @@
-//! Options and answers of the engine's methods.
+//! The options and results of the engine's methods.
 
 use crate::config::TerminalSize;
 use bytes::Bytes;
@@ -18,7 +18,8 @@ pub struct Created {
 /// The condition that a client waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum WaitCondition {
-    /// Does not run (true at once for one that was never started).
+    /// The container is not running. This is immediately true for a container that was never
+    /// started.
     #[default]
     NotRunning,
     /// The container's next exit.
@@ -45,7 +46,8 @@ pub struct RemoveOptions {
     pub volumes: bool,
 }
 
-/// Which containers a list shows. Within one key any value may match; all keys must.
+/// Selects the containers in a list. A container must match every filter key, and any one of that
+/// key's values.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ListFilter {
     /// Whether to include containers that are not running.
@@ -60,7 +62,7 @@ pub struct ListFilter {
 /// Which standard stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum StdStream {
-    /// Standard output, and everything of a terminal.
+    /// Standard output, or all output if there is a terminal.
     Stdout,
     Stderr,
 }
@@ -149,16 +151,18 @@ pub struct ExecConfig {
     pub attach_stdout: bool,
     pub attach_stderr: bool,
     pub privileged: bool,
-    /// First size of the terminal.
+    /// The initial size of the terminal.
     pub console_size: Option<TerminalSize>,
-    /// Keys that detach a client, as it wrote them; empty: the usual ones.
+    /// The key sequence that detaches a client, as the client wrote it. If it is empty, the default
+    /// keys are used.
     pub detach_keys: String,
 }
 
 /// A change of a container's settings; `None` leaves a field as it is.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ContainerUpdate {
-    /// All limits at once, as in Docker's body: zero or empty fields are left as they are.
+    /// All resource limits, as in Docker's request body. Fields that are zero or empty are left
+    /// unchanged.
     pub resources: Option<crate::config::ResourceLimits>,
     pub restart_policy: Option<crate::config::RestartPolicy>,
 }
@@ -196,13 +200,14 @@ pub struct ArchivePutOptions {
     pub copy_uid_gid: bool,
 }
 
-/// Is shown each event of an engine. Containers wait for it, so it must never block.
+/// A callback that receives each event of an engine. It must never block, because containers wait
+/// for it.
 pub type EventTap = Box<dyn Fn(&std::sync::Arc<shoal_model::monitoring::event::Event>) + Send>;
 
 /// Which events are wanted.
 #[derive(Debug, Clone, Default)]
 pub struct EventFilter {
-    /// Replay from here, as far as the buffer reaches.
+    /// Replays the events since this time, as far as they are still buffered.
     pub since: Option<Timestamp>,
     pub until: Option<Timestamp>,
     /// Docker's filters: `type event container image volume network label`.
@@ -212,7 +217,7 @@ pub struct EventFilter {
 /// A new volume.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct VolumeCreate {
-    /// Name; empty: an anonymous one.
+    /// The volume's name. If it is empty, an anonymous volume is created.
     pub name: String,
     /// `local` or empty.
     pub driver: String,
@@ -220,5 +225,5 @@ pub struct VolumeCreate {
     pub labels: shoal_model::Labels,
 }
 
-/// Grace before SIGKILL when a stop names none and the container neither.
+/// The grace period before SIGKILL if neither the stop request nor the container specifies one.
 pub const STOP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);

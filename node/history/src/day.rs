@@ -1,9 +1,10 @@
-//! A day of samples on disk, and the moments at which they are taken. All but [`next_tick`] blocks.
+//! Stores one day of samples on disk, and schedules when samples are taken. All functions except
+//! [`next_tick`] block.
 //!
-//! A file is named by the time of its first sample, and holds at most an hour. It is a row of
-//! frames, each with its length in four bytes before it. Nothing is synced, and no file is appended
-//! to after a restart or a failed write. So damage can only be at the end of a file, and a reader
-//! stops there.
+//! A file is named after the time of its first sample, and holds at most one hour. It is a sequence
+//! of frames, each prefixed with its length in four bytes. Nothing is synced, and no file is
+//! appended to after a restart or a failed write. Damage can therefore only be at the end of a
+//! file, and a reader stops there.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -38,21 +39,22 @@ struct OpenFile<S> {
     places: BTreeMap<Arc<S>, usize>,
 }
 
-/// The values of one frame. A subject is described once in a file, and later frames refer to it by
-/// its place in that order.
+/// The values of one frame. Each subject is described only once per file, and later frames refer to
+/// it by its index in order of first appearance.
 pub(crate) struct Rows<S, V> {
     pub(crate) new_subjects: Vec<Arc<S>>,
     pub(crate) values: Vec<(usize, V)>,
 }
 
 impl<S: Ord> Writer<S> {
-    /// With more than `bytes_max` in all files, the oldest hours go early.
+    /// Creates a writer. If all files together exceed `bytes_max`, the oldest hours are deleted
+    /// early.
     pub(crate) const fn new(dir: PathBuf, bytes_max: u64) -> Self {
         Self { dir, bytes_max, open: None }
     }
 
-    /// Writes the frame that `frame` makes of the values. After an error it is lost, and the next
-    /// one begins a new file.
+    /// Writes the frame that `frame` builds from the values. After an error that frame is lost, and
+    /// the next frame starts a new file.
     pub(crate) fn append<V: Copy, F: Serialize>(
         &mut self,
         at_s: u64,
@@ -70,7 +72,8 @@ impl<S: Ord> Writer<S> {
         let frame = frame(open.rows(values));
         if let Err(err) = open.append(&frame) {
             if open.bytes == 0 {
-                // A full disk must not be left with an empty file for each period.
+                // The file is removed, because a full disk would otherwise accumulate an empty file
+                // for each period.
                 fs::remove_file(self.dir.join(open.start_s.to_string()))?;
             }
             return Err(err);
@@ -116,8 +119,8 @@ impl<S: Ord> OpenFile<S> {
 }
 
 impl<S, V> Rows<S, V> {
-    /// The values with their subjects. `known` has those of the file's earlier frames, and gets the
-    /// new ones.
+    /// Returns the values with their subjects. `known` contains the subjects from the file's
+    /// earlier frames, and new subjects are added to it.
     pub(crate) fn resolve(self, known: &mut Vec<Arc<S>>) -> Vec<(Arc<S>, V)> {
         known.extend(self.new_subjects);
         let named = |(place, value): (usize, V)| Some((Arc::clone(known.get(place)?), value));
@@ -162,12 +165,13 @@ pub(crate) fn read<S, F: DeserializeOwned>(
     }
 }
 
-/// Waits for the next multiple of the period on the clock, and returns it. All nodes then have
-/// their samples for a step at the same moment, so that a sum over them does not dip at its end.
+/// Waits until the wall clock reaches the next multiple of the period, and returns that time. All
+/// nodes therefore take their samples for a step at the same moment, so that a sum over the nodes
+/// does not dip at the latest step.
 pub(crate) async fn next_tick(period_s: u64) -> u64 {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    // A round that follows too soon after a late one, or after a clock that was set back, would
-    // measure noise.
+    // The next tick is at least half a period away. A sample taken too soon after a late one, or
+    // after the clock was set back, would measure only noise.
     let at_s = ((now + Duration::from_secs(period_s) / 2).as_secs() / period_s + 1) * period_s;
     tokio::time::sleep(Duration::from_secs(at_s).saturating_sub(now)).await;
     at_s

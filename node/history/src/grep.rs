@@ -8,8 +8,8 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 const PATTERN_BYTES_MAX: usize = 1_024;
-/// The size of the compiled pattern. A search takes time in proportion to it and to the text,
-/// whatever both are.
+/// Size limit of the compiled pattern. For any pattern and text, search time is proportional to
+/// this size times the length of the text.
 const PROGRAM_BYTES_MAX: usize = 1 << 20;
 const BATCH_LINES_MAX: usize = 256;
 
@@ -27,7 +27,7 @@ impl Grep {
     /// Compiles a pattern.
     ///
     /// # Errors
-    /// It is not valid, or too large.
+    /// The pattern is invalid or too large.
     pub fn new(pattern: &str) -> Result<Self, RpcError> {
         let invalid = |why: &str| {
             RpcError::new(ErrorCode::InvalidArgument, format!("invalid pattern for `grep`: {why}"))

@@ -1,11 +1,12 @@
-//! A directory of numbered files with one record on each line, of which the oldest is dropped. All
-//! calls block.
+//! A directory of numbered files with one record per line, in which the oldest file is deleted
+//! first. All calls block.
 //!
 //! A record is a JSON object whose first field is `serial`. Nothing is synced unless the writer
-//! asks for it, so that no container's disk waits. A line that is torn or damaged is skipped.
+//! requests it, so that containers' disk I/O is not delayed. A partially written or damaged line is
+//! skipped.
 //!
-//! On disk, each record has the checksum of its line as a last field. 0.1.0 ignores that field, and
-//! its own lines have none.
+//! On disk, the last field of each record is the checksum of its line. Version 0.1.0 ignores that
+//! field, and writes lines without it.
 
 use shoal_atomic_file::state;
 use shoal_model::Timestamp;
@@ -37,7 +38,7 @@ impl Lane {
         Self { directory, segments_max, open: None, is_durable: false, is_synced: true }
     }
 
-    /// Makes [`Self::sync`] hold for all files, and not only for the newest.
+    /// Makes the guarantee of [`Self::sync`] apply to all files, and not only to the newest.
     pub(crate) fn durable(self) -> Self {
         Self { is_durable: true, ..self }
     }
@@ -83,7 +84,7 @@ impl Lane {
         older.skip(self.segments_max - 1).try_for_each(|(_, path)| fs::remove_file(path))?;
         let path = self.directory.join(format!("{number:08}.jsonl"));
         let mut file = File::options().append(true).create(true).mode(0o600).open(path)?;
-        // This ends a line that a crash or a full disk has torn.
+        // This newline terminates a partial line left by a crash or a full disk.
         file.write_all(b"\n")?;
         Ok((file, bytes + 1))
     }
@@ -116,11 +117,12 @@ pub(crate) fn first_serial(segment: &Path) -> Option<Timestamp> {
     serial_of(&checked(&line)?)
 }
 
-/// What `choose` makes of the lines of a file. It gets each with its serial and without its
-/// checksum, and gets no damaged line. A file that was dropped meanwhile has no lines.
+/// Maps the lines of a file through `choose`, which receives each line's serial and its text
+/// without the checksum. Damaged lines are skipped. A file that was deleted in the meantime counts
+/// as empty.
 ///
-/// Only one line is in memory at a time. The allocator would keep a buffer for the whole file in
-/// every thread that has read one.
+/// Only one line is in memory at a time. If whole files were read, the allocator would retain a
+/// file-sized buffer in every thread that has read one.
 pub(crate) fn read<T>(
     segment: &Path,
     mut choose: impl FnMut(Timestamp, &str) -> Option<T>,

@@ -7,18 +7,18 @@
 //! # Modules
 //!
 //! * `events` joins the events of the engine and of the manager, and keeps them in a journal.
-//! * `audit` keeps a manager's audit log, which has a directory of its own. It shares the files of
-//!   `lane` with `events`.
+//! * `audit` keeps a manager's audit log, which has a directory of its own. Like `events`, it uses
+//!   the file format of `lane`.
 //! * `logs` keeps the logs of removed tasks, and `usage` samples the machine and its containers.
-//! * `requests` keeps what the proxy has counted for each route and version. It shares the files of
-//!   `day` with `usage`.
+//! * `requests` keeps the proxy's request counts for each route and version. Like `usage`, it uses
+//!   the file format of `day`.
 //! * `failed_requests` keeps the records of single requests that have failed, for a week.
 //! * `grep` searches log lines, and `merge` joins streams that are each ordered by time.
 //!
 //! # What it never does
 //!
-//! This crate never calls another node. It syncs only audit records to disk, and sampling asks no
-//! shim.
+//! This crate never calls another node. It syncs only audit records to disk, and takes usage
+//! samples without querying any shim.
 //!
 //! # Invariants
 //!

@@ -1,6 +1,7 @@
-//! The logs of tasks' containers that were removed, for a week and within a limit of bytes.
+//! Retains the logs of removed task containers, for a week and within a size limit.
 //!
-//! Each log is a directory whose name says all about it, so there is no index that could be wrong.
+//! Each log is a directory whose name encodes all of its metadata, so there is no index that could
+//! be wrong.
 
 use parking_lot::Mutex;
 use shoal_engine::RemovedLog;
@@ -17,15 +18,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{Notify, watch};
 
-/// How long a log stays after its container was removed. A failed request, which leads to the log
-/// of its task, is kept as long.
+/// How long a log is retained after its container was removed. Records of failed requests, which
+/// refer to their task's log, are retained equally long.
 const KEPT_AGE_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// After the clock was set by more than this, logs count their age anew.
+/// If the system clock jumps by more than this, the age of the logs is counted from zero again.
 const CLOCK_STEP_MAX: Duration = Duration::from_secs(60);
 const KEPT_BYTES_MAX: u64 = 256 << 20;
 /// The size limit of all kept logs while the disk is nearly full.
 const KEPT_BYTES_SHORT_MAX: u64 = 16 << 20;
-/// A smaller log counts as this much, which bounds their number.
+/// A smaller log counts as this many bytes, which limits the number of logs.
 const LOG_BYTES_MIN: u64 = 64 << 10;
 /// A larger file is not kept.
 const FILE_BYTES_MAX: u64 = KEPT_BYTES_MAX / 2;
@@ -40,9 +41,9 @@ const PRUNE_SPACING: Duration = Duration::from_secs(2);
 pub struct KeptLogs {
     directory: Arc<Path>,
     grown: Arc<Notify>,
-    /// Whether the disk was nearly full when `run` last looked.
+    /// Whether the disk was nearly full when `run` last checked.
     is_short: Arc<AtomicBool>,
-    /// One file is copied at a time, so that many removals don't take the disk from the containers.
+    /// One file is copied at a time, so that many removals don't starve the containers of disk I/O.
     copying: Arc<Mutex<()>>,
 }
 
@@ -50,7 +51,7 @@ pub struct KeptLogs {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeptLog {
     pub service_id: ServiceId,
-    /// 0 in a global service.
+    /// The task's slot, or 0 for a global service.
     pub slot: u64,
     pub task_id: TaskId,
     pub container_id: ContainerId,
@@ -86,13 +87,14 @@ impl KeptLog {
 }
 
 impl KeptLogs {
-    /// The logs below `data_root`. Nothing is read or made yet.
+    /// Returns a handle to the logs below `data_root`. Nothing is read or created yet.
     pub fn new(data_root: &Path) -> Self {
         let directory = data_root.join(crate::DIRECTORY).join("logs").into();
         Self { directory, grown: Arc::default(), is_short: Arc::default(), copying: Arc::default() }
     }
 
-    /// Takes the files of a log, if it is a task's and has lines. Blocks.
+    /// Moves the files of a log into the retained logs, if the log belongs to a task and is not
+    /// empty. Blocks.
     pub fn keep(&self, log: RemovedLog<'_>) {
         let Some(name) = name(&log) else { return };
         let directory = self.directory.join(name);
@@ -111,7 +113,7 @@ impl KeptLogs {
                 made.and_then(|()| fs::rename(&from, &to).or_else(|_| self.copy(&from, &to)));
             if let Err(err) = moved {
                 tracing::warn!(container_id = %log.id, %err, "failed to keep a removed container's log");
-                // A part of a file is of no use. The directory goes only if it is empty.
+                // A partially copied file is useless. The directory is removed only if it is empty.
                 drop(fs::remove_file(&to));
                 drop(fs::remove_dir(&directory));
             }
@@ -142,7 +144,8 @@ impl KeptLogs {
         Ok(logs)
     }
 
-    /// Keeps the logs within their limits, until it is dropped. It sleeps while nothing is due.
+    /// Enforces the age and size limits of the logs, until the future is dropped. Sleeps while
+    /// nothing is due.
     pub async fn run(self, mut shortage: watch::Receiver<Option<DiskShortage>>) {
         let (mut clock, began) = (ClockWatch::new(CLOCK_STEP_MAX), Instant::now());
         loop {
@@ -168,9 +171,10 @@ impl KeptLogs {
         }
     }
 
-    /// Removes what is too old or too much, and returns the time until the next log is too old. The
-    /// service that takes the most loses its oldest log first, so that a crash loop does not
-    /// displace the logs of others. No log counts as older than `age_max`.
+    /// Removes logs that exceed the age or size limit, and returns the time until the next log
+    /// expires. The service that uses the most space loses its oldest log first, so that a crash
+    /// loop does not displace the logs of other services. The age of every log is capped at
+    /// `age_max`.
     fn prune(&self, bytes_max: u64, now: Timestamp, age_max: Duration) -> io::Result<Duration> {
         let mut services = BTreeMap::<_, (u64, VecDeque<_>)>::new();
         let mut surplus = Vec::new();
@@ -199,8 +203,8 @@ impl KeptLogs {
     }
 }
 
-/// The name of the directory for a task's log. The agent sets these labels, whatever the image or
-/// the service say.
+/// Returns the directory name for a task's log. The name comes from labels that the agent sets, and
+/// that neither the image nor the service can override.
 fn name(log: &RemovedLog<'_>) -> Option<String> {
     let task_id = log.config.owner.task()?;
     let labels = &log.config.labels;

@@ -5,7 +5,7 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use shoal_model::Timestamp;
 use std::collections::BTreeMap;
 
-/// The items of all streams, oldest first, holding one item of each. It waits for the slowest
+/// Merges all streams, oldest item first. Buffers one item per stream, and so waits for the slowest
 /// stream.
 pub fn by_time<T: Send + 'static>(
     streams: Vec<BoxStream<'static, T>>,

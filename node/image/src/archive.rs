@@ -1,6 +1,6 @@
 //! Loads images from archives: `docker save` in both forms, OCI archives, OCI layout directories.
 //!
-//! An archive names its parts only at its end, so its files are first spooled to disk under their
+//! An archive's manifest comes only at its end, so its files are first spooled to disk under their
 //! digests. Files that none of its images need are then deleted.
 
 use crate::content::{Content, ContentError, StagedBlob};
@@ -32,10 +32,10 @@ use tokio::io::AsyncRead;
 
 /// Maximum number of files of one image archive.
 pub const ARCHIVE_FILES_MAX: usize = 20_000;
-/// Links that are followed from one archive name to the next.
+/// Maximum number of links that are followed to resolve a path in an archive.
 const LINKS_MAX: usize = 8;
 const INDEX_DEPTH_MAX: usize = 4;
-/// How OCI layouts name their images.
+/// The annotations that contain an image's name in an OCI layout.
 pub(crate) const NAME_ANNOTATIONS: [&str; 2] =
     ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
 
@@ -51,10 +51,10 @@ pub enum LoadError {
     /// The input is a tar archive, but contains no images.
     #[error("the archive contains no image: it has neither a `manifest.json` nor an `index.json`")]
     NotAnImage,
-    /// A part is not there.
+    /// A required file is missing from the archive.
     #[error("the archive is missing `{path}`, which its manifest refers to")]
     Missing { path: String },
-    /// A part does not match the digest in its name.
+    /// A file in the archive does not match the digest in its name.
     #[error("`{path}` in the archive has the digest {found}")]
     WrongDigest {
         path: String,
@@ -109,7 +109,8 @@ pub(crate) struct DockerEntry {
     pub(crate) layers: Option<Vec<String>>,
 }
 
-/// An image of the archive whose blobs are published and held.
+/// An image from the archive. Its blobs are in the store, and are protected from garbage
+/// collection.
 struct Found {
     id: Digest,
     config_bytes: Vec<u8>,
@@ -133,7 +134,7 @@ impl ImageStore {
         self.load_platforms(tar, Vec::new(), progress).await
     }
 
-    /// Like [`Self::load`]. With platforms, images for other machines are left out.
+    /// Like [`Self::load`]. If platforms are given, images for other platforms are skipped.
     pub async fn load_platforms(
         &self,
         tar: impl AsyncRead + Send + Unpin + 'static,
@@ -221,7 +222,7 @@ enum Part {
 struct Spool {
     content: Arc<Content>,
     parts: BTreeMap<Vec<u8>, Part>,
-    /// Parts that have become blobs.
+    /// The archive's files that have been moved into the store as blobs.
     published: BTreeMap<Vec<u8>, (Digest, u64, &'static str)>,
 }
 
@@ -269,8 +270,8 @@ impl Spool {
         Ok(Self { content: Arc::clone(content), parts, published: BTreeMap::new() })
     }
 
-    /// The images, with their blobs published; the hold keeps the blobs until the images are in the
-    /// list.
+    /// Moves the blobs into the store and returns the images. The hold protects the blobs from
+    /// garbage collection until the images are in the image list.
     fn images(
         mut self,
         inner: &Arc<crate::store::Inner>,
@@ -346,7 +347,8 @@ impl Spool {
         Ok(found)
     }
 
-    /// The manifest in the archive that names the same blobs, so that an image keeps its digest.
+    /// Returns the archive's original manifest that references the same blobs as `made`, so that an
+    /// image keeps its digest.
     fn original(&self, made: &Manifest, listed: &[Listed]) -> Option<Vec<u8>> {
         let blobs = |manifest: &Manifest| -> Vec<_> {
             manifest
@@ -400,8 +402,8 @@ impl Spool {
         Ok(())
     }
 
-    /// Keeps the index of an image with its other platforms, and names with a digest that the
-    /// archive proves.
+    /// Preserves an image's index and its other platforms. Also keeps each name with a digest, if
+    /// the archive's content matches that digest.
     fn keep_origin(
         &mut self,
         image: &mut Found,
@@ -560,7 +562,8 @@ impl Spool {
     }
 }
 
-/// This machine's entry if it is wanted, or else the first that is.
+/// Selects the entry for this machine's platform if that platform is in `wanted`, or else for the
+/// first wanted platform that the index has.
 fn to_unpack<'a>(
     index: &'a ImageIndex,
     wanted: &[Platform],
@@ -605,8 +608,8 @@ fn layout_names(entry: &Descriptor) -> Vec<Reference> {
     parsed.filter(is_tag).take(1).collect()
 }
 
-/// Whether an archive may give an image this name. One with a digest needs proof: see
-/// `keep_origin`.
+/// Whether an archive may give an image this name without verification. A name with a digest must
+/// be verified: see `keep_origin`.
 fn is_tag(name: &Reference) -> bool {
     name.digest().is_none()
 }

@@ -1,8 +1,8 @@
-//! Gives built images the form that a build has asked for: an index of platforms, annotations,
+//! Packages built images in the form that the build requested: a multi-platform index, annotations,
 //! Docker's media types.
 //!
-//! The store has one manifest and one index for each id. So the form goes into the configuration,
-//! and with it into the id.
+//! The store has only one manifest and one index for each image id. The form is therefore recorded
+//! in the image configuration, so that different forms get different ids.
 
 use crate::attestation::{Attestation, documents};
 use crate::config::sorted_json;
@@ -24,7 +24,8 @@ use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The field of a configuration with the digest of its form, and of the other platforms.
+/// The image configuration field that contains the digest of the image's form and of its other
+/// platforms.
 pub(crate) const FORM_FIELD: &str = "shoal.form";
 const DOCKER_CONFIG: &str = "application/vnd.docker.container.image.v1+json";
 
@@ -91,7 +92,7 @@ impl Form {
         Ok(())
     }
 
-    /// Fails if an annotation would have no place in a build for `platforms`.
+    /// Fails if an annotation has no target in a build for `platforms`.
     pub fn check(&self, platforms: &[Platform]) -> Result<(), AnnotationError> {
         if self.has_docker_types && !self.annotations.is_empty() {
             return Err(AnnotationError::DockerTypes);
@@ -120,9 +121,10 @@ impl Form {
 }
 
 impl ImageStore {
-    /// Makes one image of `images`, on which the caller holds leases. Containers run the one for
-    /// this machine's platform, or else for a variant of it, or else the first. `attested` has a
-    /// list for each image, and needs a form with an index.
+    /// Combines `images`, on which the caller holds leases, into one image. Containers run the
+    /// image for this machine's platform, or else for a variant of that platform, or else the first
+    /// image. `attested` has a list of attestations for each image, and requires a form with an
+    /// index.
     pub async fn assemble(
         &self,
         images: Vec<Image>,

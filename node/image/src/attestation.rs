@@ -19,7 +19,8 @@ const STATEMENT_BYTES_MAX: u64 = 64 << 20;
 /// A build's statement about one platform of its result.
 #[derive(Debug, Clone)]
 pub struct Attestation {
-    /// Its name among exported files; `None`: only images have it.
+    /// The statement's file name when the build exports files. `None` if the statement is only
+    /// attached to images.
     pub file: Option<String>,
     /// The image's names, as package URLs.
     pub names: Vec<String>,
@@ -30,7 +31,7 @@ pub struct Attestation {
 }
 
 impl Attestation {
-    /// The statement about these names, each with its SHA-256.
+    /// Returns the in-toto statement for these subjects, each a name with its SHA-256.
     pub fn statement(&self, subjects: &[(String, Digest)]) -> String {
         let subjects = subjects
             .iter()
@@ -94,8 +95,8 @@ pub(crate) fn documents(all: &[Attestation], subject: &Digest) -> (Vec<String>, 
     (blobs, entry)
 }
 
-/// Stores a copy of an attestation manifest whose subject has another digest now. Only digests
-/// change, so all sizes stay. Blocks.
+/// Stores a copy of an attestation manifest, updated for its subject's new digest. Only digests
+/// change, so all sizes stay the same. Blocks.
 pub(crate) fn restate(
     inner: &Arc<Inner>,
     mut variant: Variant,
@@ -104,8 +105,9 @@ pub(crate) fn restate(
     let content = &inner.content;
     let mut holds = Vec::new();
     let mut swaps = Vec::from_iter(variant.subject.replace(subject.clone()).zip(Some(subject)));
-    // The statements are rewritten first and the manifest last, because the configuration has the
-    // statements' digests, and the manifest has those of both.
+    // The statements are rewritten first and the manifest last, because the configuration contains
+    // the statements' digests, and the manifest contains the digests of the statements and the
+    // configuration.
     for blob in variant.blobs.iter_mut().rev().chain([&mut variant.digest]) {
         let old = blob.clone();
         let mut text = String::new();

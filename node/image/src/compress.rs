@@ -10,7 +10,8 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::sync::{Arc, mpsc};
 
-/// Blocks are compressed independently. Another size or level gives every layer another digest.
+/// Blocks are compressed independently. Changing the block size or the compression level changes
+/// the digest of every layer.
 const BLOCK_BYTES: u64 = 1 << 20;
 const GZIP_LEVEL: u32 = 2;
 /// This must not exceed 4, because `.cargo/config.toml` builds zstd without the strategies of
@@ -43,7 +44,8 @@ impl Codec {
         if self == Self::Zstd {
             return zstd::bulk::compress(plain, ZSTD_LEVEL);
         }
-        // The flush ends on a byte, so that the blocks join to one stream.
+        // The flush ends on a byte boundary, so that the blocks can be concatenated into one
+        // stream.
         let mut packed = Vec::with_capacity(plain.len() + plain.len() / 4 + 64);
         let mut deflate = Compress::new(flate2::Compression::new(GZIP_LEVEL), false);
         deflate.compress_vec(plain, &mut packed, FlushCompress::Sync)?;
@@ -109,7 +111,7 @@ fn block(file: &File, size: u64, number: usize, codec: Codec) -> io::Result<Bloc
     Ok(Block { packed: codec.block(&plain)?, plain })
 }
 
-/// The blocks in their order, as one gzip member or as a row of zstd frames.
+/// Concatenates the blocks in order, as one gzip member or as a sequence of zstd frames.
 struct Joined {
     stage: BlobStage,
     plain: Hasher,
@@ -135,7 +137,7 @@ impl Joined {
         self.stage.write(&block.packed)
     }
 
-    /// The result, and the digest of what went in.
+    /// Returns the compressed blob, and the digest of the uncompressed input.
     fn finish(mut self) -> Result<(StagedBlob, Digest), ContentError> {
         if let Some((sum, size)) = self.checksum {
             let [sum, size] = [sum, size].map(u32::to_le_bytes);

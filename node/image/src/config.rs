@@ -1,10 +1,10 @@
-//! The configuration of an image that is made here.
+//! The configuration of an image that is created on this node.
 
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-/// A configuration without its `rootfs`. What it inherits stays JSON, so that unknown fields
-/// survive.
+/// An image configuration without its `rootfs`. Inherited fields are kept as raw JSON, so that
+/// unknown fields are preserved.
 #[derive(Debug, Default, Serialize)]
 pub struct NewConfig {
     /// An object with the fields that name the platform.
@@ -35,7 +35,7 @@ pub struct HistoryLine {
 }
 
 impl HistoryLine {
-    /// Notes in a line, which may be another tool's, that it has no layer.
+    /// Marks a history entry as having no layer. The entry may have been written by another tool.
     pub fn mark_empty(line: &mut Value) {
         if let Some(fields) = line.as_object_mut() {
             fields.insert("empty_layer".to_owned(), true.into());

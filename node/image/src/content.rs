@@ -1,7 +1,7 @@
-//! Files of the store: where they are, and how they become visible.
+//! The layout of the store's files, and how new files are published.
 //!
-//! Everything is made under `tmp/`, synced, and renamed into place. Anything in place is complete;
-//! anything under `tmp/` after a crash is garbage.
+//! Everything is created under `tmp/`, synced, and renamed to its final path. So anything at its
+//! final path is complete, and anything left under `tmp/` after a crash is garbage.
 
 use shoal_model::image::digest::{Algorithm, DOCUMENT_BYTES_MAX, Digest};
 use shoal_model::image::hash::{Hasher, sha256};
@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 static ZEROS: [u8; 4096] = [0; 4096];
 
-/// Why the store could not work on its files.
+/// An error from reading or writing the store's files.
 #[derive(Debug, thiserror::Error)]
 pub enum ContentError {
     /// The file system refused.
@@ -55,7 +55,7 @@ pub enum ContentError {
 }
 
 impl ContentError {
-    /// Names what was tried on which path; a full disk gets its own variant.
+    /// Wraps an I/O error with the failed action and its path. A full disk gets its own variant.
     pub(crate) fn io(action: &'static str, path: impl Into<PathBuf>, err: io::Error) -> Self {
         let path = path.into();
         if is_disk_full(&err) {
@@ -223,7 +223,8 @@ impl BlobStage {
         Ok(())
     }
 
-    /// For a blob that will be synced: calls [`start_write_back`] whenever enough has gathered.
+    /// Calls [`start_write_back`] whenever enough data has accumulated. Meant for a blob that will
+    /// be synced.
     pub(crate) fn write_back(&mut self) {
         if self.bytes - self.written_back >= WRITE_BACK_BYTES {
             self.written_back = self.bytes;
@@ -254,7 +255,7 @@ pub(crate) struct StagedBlob {
 }
 
 impl StagedBlob {
-    /// Closes the file: an archive may have more of them than a process may have open.
+    /// Closes the file, because an archive may contain more files than a process may have open.
     pub(crate) fn closed(mut self) -> Self {
         self.file = None;
         self
@@ -274,15 +275,16 @@ impl StagedBlob {
         synced.map_err(|err| ContentError::io("sync", &self.tmp.0, err))
     }
 
-    /// Gives the blob its name. The caller has synced it, and syncs the directory.
+    /// Renames the blob to its final path. The caller must sync the blob before, and the directory
+    /// afterwards.
     pub(crate) fn publish(self) -> Result<(), ContentError> {
         let path = self.content.blob_path(&self.digest);
         fs::rename(&self.tmp.0, &path).map_err(|err| ContentError::io("rename", path, err))
     }
 }
 
-/// A path under `tmp/` that is removed, tree and all, when this is dropped. After a rename there is
-/// nothing to remove.
+/// A path under `tmp/` that is removed recursively on drop. After a rename there is nothing to
+/// remove.
 #[derive(Debug)]
 pub(crate) struct TmpPath(pub(crate) PathBuf);
 
@@ -299,7 +301,7 @@ pub(crate) fn remove_tree(path: &Path) -> Result<(), ContentError> {
     shoal_tree::remove_tree(path).map_err(|err| ContentError::io("remove", path, err))
 }
 
-/// Makes a directory and its parents for the owner alone.
+/// Creates a directory and its parents, accessible only to the owner.
 pub(crate) fn make_dir(path: &Path) -> Result<(), ContentError> {
     fs::DirBuilder::new()
         .recursive(true)

@@ -51,11 +51,11 @@ pub enum CreateError {
 pub struct NewImage {
     /// A JSON object. Its `rootfs` is filled in.
     pub config: Value,
-    /// Layers of images on which the caller holds leases. A layer that now lies on other layers
-    /// than before is unpacked when it is first needed.
+    /// The base layers, from images on which the caller holds leases. A layer whose lower layers
+    /// have changed is unpacked when it is first needed.
     pub below: Vec<Layer>,
-    /// The tar of a layer on top. If it has no entries, the last line of the history is marked as
-    /// empty instead.
+    /// The tar of a new top layer. If it has no entries, no layer is added, and the last history
+    /// entry is marked as empty.
     pub layer: Option<mpsc::Receiver<io::Result<Bytes>>>,
     pub role: Role,
 }
@@ -116,8 +116,8 @@ impl ImageStore {
         Ok(self.create(new, "an import").await?.0)
     }
 
-    /// Makes an image, with a lease for `holder`. It is durable when this returns, and invisible
-    /// before.
+    /// Creates an image, with a lease for `holder`. The image is durable when this returns, and
+    /// invisible until then.
     pub async fn create(
         &self,
         new: NewImage,
@@ -188,7 +188,7 @@ impl Role {
     }
 }
 
-/// `None`: the layer is empty and was left out.
+/// Returns `None` if the layer is empty and was left out.
 fn add_layer(
     inner: &Arc<Inner>,
     source: LayerInput,
@@ -226,7 +226,8 @@ fn add_layer(
     Ok(Some(hold))
 }
 
-/// An OCI manifest must not use Docker's names for the same formats.
+/// Returns the layer's OCI media type. An OCI manifest must not use Docker's media types for the
+/// same formats.
 pub(crate) fn oci_type(layer: &Layer) -> &str {
     match layer.media_type.strip_prefix("application/vnd.docker.image.rootfs.diff.") {
         Some("tar") => "application/vnd.oci.image.layer.v1.tar",

@@ -19,18 +19,19 @@ pub struct Distribution {
     pub digest: Digest,
     /// In bytes.
     pub size: u64,
-    /// The machines that the image is for.
+    /// The platforms that the image supports.
     pub platforms: Vec<Platform>,
 }
 
 impl ImageStore {
-    /// Whether the registry of `reference` answers at all, even if it is too busy to serve.
+    /// Whether the registry of `reference` responds at all, even if only to say that it is too
+    /// busy.
     pub async fn registry_answers(&self, reference: &Reference) -> bool {
         Registry::reach(&self.inner.options, reference, None, false).await.is_ok()
     }
 
-    /// The digest that the tag of `reference` has in its registry. Docker Hub counts no pull for
-    /// this question.
+    /// Returns the digest that the tag of `reference` has in its registry. Docker Hub does not
+    /// count this request as a pull.
     ///
     /// # Errors
     /// The registry can't be reached, or does not know the image.
@@ -45,16 +46,16 @@ impl ImageStore {
         {
             return Ok(digest);
         }
-        // Without a digest from `HEAD`, the whole manifest is fetched. A mirror may serve it, and
-        // only this request gives the reason for a failure.
+        // If `HEAD` returned no digest, fetch the whole manifest. A mirror may be able to serve it,
+        // and only this request reports the reason for a failure.
         Ok(Registry::connect(options, reference, auth).await?.1.digest)
     }
 
     /// Resolves `reference` in its registry.
     ///
     /// # Errors
-    /// The registry can't be reached, does not know the image, or has something else under the
-    /// name.
+    /// The registry can't be reached, does not know the image, or the name refers to something
+    /// other than an image.
     pub async fn distribution(
         &self,
         reference: &Reference,
@@ -66,7 +67,7 @@ impl ImageStore {
     /// Like [`Self::distribution`], within `reach`.
     ///
     /// # Errors
-    /// Also if the registry is out of reach.
+    /// Also fails if `reach` does not allow the registry's address.
     pub async fn distribution_within(
         &self,
         reach: Reach,

@@ -1,4 +1,5 @@
-//! Brings the layers of one image into place: from blobs that are there, or from a download.
+//! Ensures that the layers of one image are stored and unpacked, using local blobs or downloading
+//! them.
 
 use crate::content::{ContentError, remove_tree};
 use crate::image::Layer;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{mpsc, oneshot};
 
-/// Why a layer did not get into place.
+/// Why a layer could not be stored and unpacked.
 #[derive(Debug, thiserror::Error)]
 pub enum EnsureError {
     /// Verifying, unpacking or storing it failed.
@@ -144,7 +145,7 @@ impl ImageStore {
         Ok(info)
     }
 
-    /// Whether the blob, which is here, holds the tar with the layer's diff id.
+    /// Whether the layer's locally stored blob contains the tar that matches the layer's diff id.
     pub(crate) async fn is_verified(&self, layer: &Layer) -> bool {
         if self.inner.verified.knows(&self.inner.index(), layer) {
             return true;
@@ -158,8 +159,8 @@ impl ImageStore {
         shoal_spawn::spawn_blocking(check).await.unwrap_or(false)
     }
 
-    /// Refuses a layer whose manifest declares too large a size. That size bounds the transfer, so
-    /// it needs a bound itself.
+    /// Rejects a layer whose size in the manifest is too large. The declared size limits the
+    /// download, so it must be limited too.
     pub(crate) fn check_size(&self, layer: &Layer) -> Result<(), LayerError> {
         let limit = self.inner.options.limits.total_bytes_max;
         if layer.blob_bytes > limit {
@@ -283,7 +284,7 @@ impl ImageStore {
     }
 }
 
-/// Whether a blob on the disk is to blame, so that another copy would do.
+/// Whether the error was caused by a damaged blob on disk, so that a fresh copy would fix it.
 fn is_damage(err: &LayerError) -> bool {
     matches!(
         err,

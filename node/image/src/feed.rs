@@ -35,8 +35,8 @@ pub(crate) fn feed(
     receiver
 }
 
-/// As [`feed`], with xz and bzip2 undone on the way. A few bytes of those can mean hours of work,
-/// so the stream fails as soon as the caller drops `wanted`.
+/// Like [`feed`], but also decompresses xz and bzip2. A few bytes in those formats can take hours
+/// to decompress, so the stream fails as soon as the caller drops `wanted`.
 pub(crate) async fn feed_archive(
     mut source: impl AsyncRead + Send + Unpin + 'static,
     wanted: &Arc<()>,

@@ -32,7 +32,7 @@ pub struct Image {
     pub created: Timestamp,
     /// The layers, lowest first.
     pub layers: Arc<[Layer]>,
-    /// The whole configuration, with the fields that neither OCI nor we know.
+    /// The whole configuration, including fields that neither OCI nor Shoal defines.
     pub json: Arc<serde_json::Value>,
     /// The image that it was committed or built from, on this node.
     pub parent: Option<Digest>,
@@ -44,7 +44,7 @@ pub struct Image {
 }
 
 impl Image {
-    /// The lines of its history, oldest first. Layers without a line get a blank one.
+    /// Returns the image's history entries, oldest first. Layers without an entry get a blank one.
     pub fn history(&self) -> Vec<serde_json::Value> {
         let mut lines = self.json["history"].as_array().cloned().unwrap_or_default();
         let described = lines.iter().filter(|line| line["empty_layer"] != true).count();
@@ -54,21 +54,21 @@ impl Image {
         lines
     }
 
-    /// The fields of its configuration that describe its platform: the start of a configuration for
-    /// a child.
+    /// Returns the platform fields of the image's configuration, from which a child image's
+    /// configuration starts.
     pub fn machine(&self) -> serde_json::Value {
         let keys = ["os", "architecture", "variant", "os.version"].into_iter();
         keys.filter_map(|key| Some((key, self.json.get(key)?.clone()))).collect()
     }
 
-    /// The stack that the image claims to be built for. A false claim only hands the image to
-    /// another stack.
+    /// The stack that the image says it was built for. A false value only has the effect of giving
+    /// the image to another stack.
     pub fn stack(&self) -> Option<&str> {
         self.json.get(STACK_FIELD)?.as_str()
     }
 
-    /// Whether one of the image's names is in the repository of `name`. A lookup by digest finds an
-    /// image even if none is.
+    /// Whether one of the image's names is in the repository of `name`. A lookup by digest can find
+    /// an image that has no name in that repository.
     pub fn is_in_repository_of(&self, name: &Reference) -> bool {
         let mut own = self.repo_tags.iter().chain(&self.repo_digests);
         own.any(|own| Reference::parse(own).is_ok_and(|own| own.repository() == name.repository()))
@@ -105,7 +105,8 @@ pub struct Layer {
     pub blob_bytes: u64,
     /// The digest of the tar inside the blob.
     pub diff_id: Digest,
-    /// The name of this layer on top of those below it; the name of its snapshot.
+    /// Identifies this layer together with all layers below it. It is also the name of the layer's
+    /// snapshot.
     pub chain_id: Digest,
     /// Bytes of the files in the layer, unpacked.
     pub unpacked_bytes: u64,
@@ -115,7 +116,7 @@ pub struct Layer {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DockerConfig {
-    /// How to find out whether a container is well.
+    /// The health check for containers of this image.
     #[serde(rename = "Healthcheck")]
     pub healthcheck: Option<Healthcheck>,
     /// The shell of the shell form of `RUN`, `CMD` and `ENTRYPOINT`.
@@ -136,7 +137,7 @@ pub struct Healthcheck {
     pub interval: i64,
     /// Maximum time for one check.
     pub timeout: i64,
-    /// Time in which failures do not count.
+    /// The period after the start in which failed checks do not count.
     pub start_period: i64,
     /// Time between two checks while starting.
     pub start_interval: i64,
@@ -144,15 +145,15 @@ pub struct Healthcheck {
     pub retries: i64,
 }
 
-/// One image that a load brought.
+/// An image that was loaded from an archive.
 #[derive(Debug, Clone)]
 pub struct LoadedImage {
     pub image: Image,
-    /// The names that the archive gave it; empty: it has none.
+    /// The names that the archive gave the image. May be empty.
     pub names: Vec<Reference>,
 }
 
-/// One thing that a removal did, in order, as `docker rmi` prints it.
+/// One action of an image removal, as `docker rmi` prints it. Actions are reported in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Removed {
     /// A name was taken away.
@@ -164,6 +165,7 @@ pub enum Removed {
 /// The directories for the `lowerdir` option of overlayfs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RootfsLayers {
-    /// Top layer first. Short link paths, so that many of them fit into one mount option page.
+    /// Top layer first. These are short symlink paths, so that many of them fit into the one-page
+    /// limit on mount options.
     pub lower: Vec<PathBuf>,
 }

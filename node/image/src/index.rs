@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 const INDEX_VERSION: u32 = 1;
 pub(crate) const INDEX_FILE: &str = "index.json";
-/// The list before its last change, for the day when the newest is damaged.
+/// The previous version of the image list, as a fallback if the current one is damaged.
 const BEFORE_FILE: &str = "index.json.before";
 
 /// Why the list of images can't be read.
@@ -34,7 +34,7 @@ pub enum IndexError {
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
-    /// Written by a newer program.
+    /// The file was written by a newer version of Shoal.
     #[error(
         "the list of images `{}` has format version {found}, but this binary reads version \
          {INDEX_VERSION}: use a newer version of Shoal",
@@ -53,11 +53,11 @@ struct FirstLine {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Shared {
-    /// Whether only the cluster, and no user, has asked for the image on this node.
+    /// Whether the image is on this node only because the cluster requested it, and no user has.
     pub(crate) borrowed: bool,
-    /// Whether the image came from the node that made it.
+    /// Whether the image came from the node that created it.
     pub(crate) home_made: bool,
-    /// The indexes above its manifest. They are kept as blobs.
+    /// The indexes that reference the image's manifest. They are stored as blobs.
     pub(crate) indexes: BTreeSet<Digest>,
     /// The digests of other manifests and indexes that describe the same image with different
     /// blobs.
@@ -79,17 +79,18 @@ pub(crate) struct Notes {
     pub(crate) tagged: Option<shoal_model::Timestamp>,
     pub(crate) standing: KeepReason,
     pub(crate) origin: Option<Origin>,
-    /// The first service that has had the image. From then on the cluster cleans it up.
+    /// The first service that used the image. Once this is set, the cluster is responsible for
+    /// cleaning up the image.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) service: Option<String>,
 }
 
-/// The form in which others know an image: it was pulled, or loaded with an index or under its
-/// digest.
+/// The index or manifest by which an image is known outside this node. An image has an origin if it
+/// was pulled, or loaded with an index or under its digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
-    /// The manifest that this origin belongs to. The other fields are void once the image has
-    /// another manifest.
+    /// The manifest that this origin belongs to. The other fields no longer apply once the image
+    /// has a different manifest.
     pub(crate) manifest: Digest,
     /// The index that lists the manifest, or else the manifest.
     pub(crate) top: Digest,
@@ -97,7 +98,7 @@ pub(crate) struct Origin {
     pub(crate) kept: Vec<Digest>,
 }
 
-/// Describes the blob that a push made from a layer. The bytes are not kept.
+/// Describes the compressed blob that a push produced from a layer. The blob itself is not stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Packed {
     pub(crate) codec: Codec,
@@ -112,8 +113,8 @@ pub(crate) enum KeepReason {
     Listed,
     /// The result of a build step.
     Step,
-    /// Removed by force while these containers used it. Leases can't record this: they are taken
-    /// again after a restart.
+    /// The image was force-removed while these containers used it. Leases can't record this,
+    /// because they are acquired anew after a restart.
     Retired(Vec<String>),
 }
 
@@ -123,7 +124,7 @@ pub(crate) struct Index {
     pub(crate) images: BTreeMap<Digest, ImageRecord>,
     /// Names with a tag.
     pub(crate) names: BTreeMap<Reference, Digest>,
-    /// Repositories with the digest of the manifest.
+    /// Maps each `repository@digest` name to its image.
     pub(crate) digests: BTreeMap<Reference, Digest>,
     /// Image metadata that is local to this node.
     #[serde(default)]
@@ -131,11 +132,12 @@ pub(crate) struct Index {
     /// The compressed forms of layers, by the digest of the uncompressed layer.
     #[serde(default)]
     pub(crate) packed: BTreeMap<Digest, Packed>,
-    /// When each tag was given on this node. Tags from a registry or another node have no entry.
+    /// When each tag was set on this node. Tags from a registry or another node have no entry.
     #[serde(default)]
     pub(crate) named_at: BTreeMap<Reference, shoal_model::Timestamp>,
-    /// Whether the past releases in the node's events have been added to the images' notes. A
-    /// version of Shoal that does not note releases drops this flag together with those notes.
+    /// Whether past releases, as found in the node's events, have been backfilled into the images'
+    /// notes. A version of Shoal that does not record releases drops this flag together with those
+    /// notes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_past_releases: bool,
 }
@@ -154,7 +156,7 @@ impl Index {
         self.notes.entry(id.clone()).or_default()
     }
 
-    /// The indexes above the manifest of an image that the store has.
+    /// Returns the indexes that reference the manifest of a stored image.
     pub(crate) fn indexes(&self, id: &Digest) -> impl Iterator<Item = &Digest> {
         let pulled = self.origin(id).filter(|origin| origin.top != origin.manifest);
         let shared = self.notes.get(id).into_iter().flat_map(|notes| &notes.shared.indexes);
@@ -173,7 +175,7 @@ impl Index {
         found.map(|(id, _)| id)
     }
 
-    /// Lists an image, and moves a name to it.
+    /// Adds an image to the list, and points `name` at it.
     pub(crate) fn tag(&mut self, id: &Digest, name: Reference) {
         self.move_name(name, id, true);
         let notes = self.notes_mut(id);
@@ -182,7 +184,8 @@ impl Index {
         notes.tagged = Some(std::time::SystemTime::now().into());
     }
 
-    /// `is_own`: the name is given on this node, and now.
+    /// Points `name` at an image. `is_own` means that the name is being assigned on this node,
+    /// right now.
     pub(crate) fn move_name(&mut self, name: Reference, id: &Digest, is_own: bool) {
         self.named_at.retain(|known, _| *known != name && self.names.contains_key(known));
         if is_own {
@@ -195,7 +198,8 @@ impl Index {
         Self::read_file(content.root().join(INDEX_FILE))
     }
 
-    /// The list before its last change; empty if there is none that can be read.
+    /// Returns the previous version of the list, or an empty list if no previous version can be
+    /// read.
     pub(crate) fn before(content: &Content) -> Self {
         Self::read_file(content.root().join(BEFORE_FILE)).unwrap_or_else(|err| {
             tracing::warn!(%err, "the older list of images can't be read either");
@@ -258,7 +262,7 @@ impl Index {
         staged.commit().map_err(failed)
     }
 
-    /// Everything that some image needs: blobs of manifests, configurations and layers.
+    /// Returns all blobs that some image needs: manifests, configurations and layers.
     pub(crate) fn blobs(&self) -> BTreeSet<&Digest> {
         let mut blobs = BTreeSet::new();
         for (id, record) in &self.images {

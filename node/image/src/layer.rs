@@ -1,4 +1,4 @@
-//! One layer, from a stream of bytes to a snapshot that waits to become visible.
+//! Turns a layer's byte stream into a staged snapshot, which is not visible yet.
 //!
 //! Hashing, storing, decompressing, hashing again and unpacking happen in one pass over the stream,
 //! on one blocking thread per layer, with no more of the layer in memory than a few buffers.
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
 
-/// Pieces of a download that wait for the unpacking thread.
+/// Maximum number of downloaded chunks that are queued for the unpacking thread.
 pub(crate) const DOWNLOAD_CHUNKS_MAX: usize = 32;
 
 /// Why a layer could not be made.
@@ -30,7 +30,7 @@ pub enum LayerError {
     /// The layer's tar could not be unpacked.
     #[error(transparent)]
     Unpack(#[from] UnpackError),
-    /// The bytes are not those that the manifest names.
+    /// The blob does not match the digest in the manifest.
     #[error("layer has the digest {found}, but its manifest specifies {expected}")]
     BlobDigest {
         /// The digest that the manifest names.
@@ -38,7 +38,7 @@ pub enum LayerError {
         /// Computed from the received data.
         found: Digest,
     },
-    /// The unpacked tar is not the one that the configuration names.
+    /// The unpacked tar does not match the digest in the image configuration.
     #[error(
         "layer unpacks to the digest {found}, but the image configuration specifies {expected}"
     )]
@@ -70,11 +70,12 @@ pub enum LayerError {
 
 /// Where a layer's bytes come from.
 pub(crate) enum LayerInput {
-    /// A download; the channel closes at its end, with an error in it if the download failed.
+    /// A download. The channel closes when the download ends, and delivers an error first if the
+    /// download failed.
     Stream(mpsc::Receiver<Result<Bytes, io::Error>>),
     /// A file on this machine.
     File(File),
-    /// A file that was just written, with the digest that was computed on the way.
+    /// A file that was just written, with the digest that was computed while writing it.
     Hashed(File, Digest),
 }
 
@@ -122,7 +123,7 @@ pub(crate) fn stage_layer(
     intake.bytes_max = job.blob_bytes;
     let diff_algorithm = job.diff_id.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
     let unpacked = decode_and_unpack(&mut intake, diff_algorithm, &tree, &job.limits);
-    // The digest covers whatever follows the compressed tar.
+    // The blob's digest also covers any bytes after the compressed tar.
     let unpacked = unpacked.and_then(|unpacked| {
         drain(&mut intake).map_err(LayerError::Read)?;
         Ok(unpacked)
@@ -133,7 +134,8 @@ pub(crate) fn stage_layer(
     }
     let unpacked = match unpacked {
         Ok(unpacked) => unpacked,
-        // Damaged bytes are reported as such, not as the nonsense that they decode to.
+        // If the blob is corrupt, report that, and not the decoding error that the corruption
+        // caused.
         Err(err) => return Err(intake.blame(job.blob, err)),
     };
     let (blob, blob_digest, blob_bytes) = intake.finish()?;
@@ -160,7 +162,7 @@ pub(crate) fn stage_layer(
     })
 }
 
-/// The root directory of a container is readable by its users.
+/// Makes the tree's root directory readable by all users in a container.
 fn set_root_mode(tree: &std::path::Path) -> Result<(), ContentError> {
     use std::os::unix::fs::PermissionsExt;
     std::fs::set_permissions(tree, std::fs::Permissions::from_mode(0o755))
@@ -239,7 +241,7 @@ fn drain(source: &mut impl BufRead) -> io::Result<()> {
     }
 }
 
-/// The compressed bytes on their way in: hashed, counted and stored as they pass.
+/// A reader that hashes, counts and stores the compressed bytes as they are read.
 struct Intake {
     source: LayerInput,
     chunk: Bytes,
@@ -314,7 +316,8 @@ impl Intake {
         Ok(chunk)
     }
 
-    /// If the bytes are not the expected ones, that is the cause of `err`.
+    /// Returns a digest mismatch if the bytes are not the expected ones, since that is then the
+    /// cause of `err`. Otherwise returns `err`.
     fn blame(mut self, expected: Option<Digest>, err: LayerError) -> LayerError {
         let local = !matches!(err, LayerError::Unpack(UnpackError::Tar(_)) | LayerError::Read(_));
         let Some(expected) = expected else { return err };
@@ -374,7 +377,7 @@ impl Read for Intake {
     }
 }
 
-/// The decompressed bytes, hashed and bounded.
+/// A reader that hashes the decompressed bytes and limits their size.
 struct Counted<R> {
     inner: R,
     hasher: Option<Hasher>,

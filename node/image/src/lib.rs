@@ -13,9 +13,9 @@
 //! * `archive` and `save` read and write the archives of `docker load` and `docker save`.
 //! * `assemble` gives a built image its index, its annotations and its media types. `attestation`
 //!   adds in-toto statements about it.
-//! * `verify` checks that a blob holds the layer that an image's configuration claims.
-//! * `share` offers images to other nodes, and receives them in pieces. It knows nothing of the
-//!   nodes themselves, and never trusts the source of a piece.
+//! * `verify` checks that a blob contains the layer that an image's configuration declares.
+//! * `share` offers images to other nodes, and receives images in chunks. It knows nothing of the
+//!   nodes themselves, and never trusts the source of a chunk.
 //!
 //! # What it never does
 //!
@@ -28,8 +28,8 @@
 //!   synced.
 //! * No layer, however hostile, writes outside of its own directory.
 //! * A push changes only manifests that no registry has yet, so a pulled image keeps its digest.
-//! * The store has one manifest and one index for each image id. Built images that differ in form
-//!   therefore get different ids.
+//! * The store has one manifest and one index for each image id. Built images that are packaged
+//!   differently therefore get different ids.
 
 mod archive;
 mod assemble;

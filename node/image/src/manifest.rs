@@ -1,5 +1,5 @@
-//! Manifests, indexes and configurations as registries and archives have them: the fields that
-//! matter here.
+//! The relevant fields of manifests, indexes and configurations, as found in registries and
+//! archives.
 
 use crate::image::{DockerConfig, Layer};
 use crate::machine::machine_platform;
@@ -33,13 +33,13 @@ pub enum ManifestError {
         #[source]
         err: serde_json::Error,
     },
-    /// Schema 1, or something newer.
+    /// The manifest's schema version is not supported: it is 1, or too new.
     #[error("unsupported manifest schema version {version}")]
     Schema { version: u32 },
-    /// The index has no image for the machine.
+    /// The index has no image for the wanted platform.
     #[error("no matching manifest for {wanted} in the manifest list entries (it has {available})")]
     NoPlatform { wanted: String, available: String },
-    /// The image is for another machine.
+    /// The image is for another platform.
     #[error("image is for {found}, which does not match the platform {wanted}")]
     OtherPlatform {
         wanted: String,
@@ -92,7 +92,7 @@ fn null_is_empty<'de, D: serde::Deserializer<'de>>(
     Ok(Option::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// The machine that an entry of an index is for.
+/// The platform of an index entry.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DescriptorPlatform {
     pub(crate) os: String,
@@ -203,8 +203,9 @@ impl ImageIndex {
         }
     }
 
-    /// The entry for `wanted`; among several the plainest variant that each machine of the
-    /// architecture can run. If a variant is wanted, the highest one that is not above it.
+    /// Returns the entry for `wanted`. If several match, prefers the baseline variant, which every
+    /// machine of that architecture can run. If `wanted` specifies a variant, returns the highest
+    /// variant that does not exceed it.
     pub(crate) fn select(&self, wanted: &Platform) -> Result<&Descriptor, ManifestError> {
         let is_manifest = |d: &&Descriptor| {
             d.media_type.is_empty()
@@ -238,7 +239,7 @@ impl ImageIndex {
         if let Some(found) = found {
             return Ok(found);
         }
-        // An index without platforms and with one entry is a layout that holds one image.
+        // An index with a single entry and no platforms is an OCI layout that contains one image.
         if let [only] = candidates.as_slice()
             && only.platform.is_none()
         {
@@ -254,7 +255,7 @@ impl ImageIndex {
     }
 }
 
-/// A configuration in all the forms that are needed.
+/// An image configuration, in each of the representations that the store needs.
 #[derive(Debug, Clone)]
 pub(crate) struct ParsedConfig {
     pub(crate) config: ImageConfiguration,
@@ -290,13 +291,14 @@ impl ParsedConfig {
             diff_ids,
             json: Arc::new(json),
             docker: docker.config.unwrap_or_default(),
-            // Reproducible builds write the year 1, so a time before 1970 becomes zero.
+            // Reproducible builds set the date to the year 1, so any time before 1970 is clamped to
+            // zero.
             created: created.unwrap_or_default().max(Timestamp(0)),
             config,
         })
     }
 
-    /// Refuses an image for another machine.
+    /// Rejects an image for another platform.
     pub(crate) fn check_platform(&self, wanted: &Platform) -> Result<(), ManifestError> {
         let os = self.config.os().to_string();
         let architecture = self.config.architecture().to_string();
@@ -311,7 +313,7 @@ impl ParsedConfig {
     }
 }
 
-/// Fills in what OCI requires and Docker does not.
+/// Adds defaults for the fields that OCI requires and Docker does not.
 fn with_defaults(config: serde_json::Map<String, Value>) -> Value {
     let mut config = Value::Object(config);
     let host = machine_platform();
@@ -326,7 +328,7 @@ fn with_defaults(config: serde_json::Map<String, Value>) -> Value {
     config
 }
 
-/// The manifest of an image that came without one.
+/// Builds a manifest for an image that came without one.
 pub(crate) fn synthesise(config: (&Digest, u64), layers: Vec<Descriptor>) -> Manifest {
     Manifest {
         schema_version: 2,

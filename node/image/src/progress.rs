@@ -8,16 +8,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 use tokio::sync::mpsc;
 
-/// Events that wait for a slow reader of [`ProgressSink::channel`]; byte counts are left out when
-/// it is half full.
+/// Maximum number of events queued for a slow reader of [`ProgressSink::channel`]. Byte counts are
+/// dropped once the queue is half full.
 pub const PROGRESS_EVENTS_MAX: usize = 1024;
-/// Least time between two byte counts of one layer.
+/// Minimum interval between two byte count reports for one layer.
 const PROGRESS_PERIOD_MS: u64 = 100;
 
 /// One piece of news.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Progress {
-    /// About the whole operation: `Pulling from library/busybox`, with the tag as id.
+    /// A message about the whole operation, such as `Pulling from library/busybox`, with the tag as
+    /// its id.
     Status {
         /// The subject of the message, as in Docker's progress ids: the tag, or empty.
         id: String,
@@ -31,28 +32,28 @@ pub enum Progress {
     },
 }
 
-/// How far a layer is.
+/// The progress of one layer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LayerState {
     /// Known, nothing done yet.
     Pending,
-    /// Waits for a free slot, or for another pull that already works on it.
+    /// The layer is waiting for a free slot, or for another pull that is already fetching it.
     Waiting,
-    /// Bytes are coming; unpacking goes on at the same time.
+    /// The layer is being downloaded, and unpacked at the same time.
     Downloading {
         /// Compressed bytes so far.
         current: u64,
         /// Compressed bytes of the layer.
         total: u64,
     },
-    /// The transfer broke and is taken up again where it stopped.
+    /// The transfer was interrupted, and resumes where it stopped.
     Retrying {
         /// Which retry this is, from 1.
         attempt: u32,
     },
     /// All bytes are here and have the right digest.
     DownloadComplete,
-    /// Unpacking, where it is not part of the download.
+    /// The layer is being unpacked as a separate step, and not during its download.
     Extracting {
         /// Compressed bytes read so far.
         current: u64,
@@ -63,17 +64,17 @@ pub enum LayerState {
     Complete,
     /// The layer was already present.
     AlreadyExists,
-    /// A push has not sent anything of it yet.
+    /// The push has not started to upload this layer yet.
     Preparing,
-    /// Compressed bytes on their way to a registry.
+    /// The compressed layer is being uploaded to a registry.
     Pushing {
         current: u64,
         total: u64,
     },
     Pushed,
-    /// The repository had it already.
+    /// The repository already had the layer.
     InRegistry,
-    /// The registry took it from another repository.
+    /// The registry mounted the layer from another repository.
     Mounted {
         from: String,
     },
@@ -129,7 +130,8 @@ impl ProgressSink {
         Self(None)
     }
 
-    /// Calls `listen` for each event, on the working thread: it must return at once.
+    /// Calls `listen` for each event. It runs on the thread that does the work, so it must return
+    /// immediately.
     pub fn new(listen: impl Fn(Progress) + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(listen)))
     }
@@ -143,7 +145,7 @@ impl ProgressSink {
             if is_count && sender.capacity() < PROGRESS_EVENTS_MAX / 2 {
                 return;
             }
-            // A full or closed channel loses news, never work.
+            // If the channel is full or closed, the event is dropped and the work continues.
             drop(sender.try_send(event));
         });
         (sink, receiver)

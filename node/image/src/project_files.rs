@@ -1,5 +1,5 @@
-//! Makes the image that carries one path of a project. The same files give the same digest on every
-//! node, whatever their owners and times are.
+//! Builds the image that contains one uploaded bind mount of a project. The same files give the
+//! same digest on every node, regardless of their owners and timestamps.
 
 use crate::config::NewConfig;
 use crate::create::{CreateError, NewImage, Role};
@@ -15,7 +15,7 @@ use std::io;
 use tokio::io::AsyncRead;
 
 impl ImageStore {
-    /// Makes an image of the stack that `name` belongs to, from an archive that may be hostile.
+    /// Creates an image for the stack that `name` belongs to, from an untrusted archive.
     pub async fn import_project_files(
         &self,
         tar: impl AsyncRead + Send + Unpin + 'static,
@@ -45,7 +45,7 @@ impl ImageStore {
     }
 }
 
-/// The entry without its owner, its time, its attributes and the bits that give privileges.
+/// Returns the entry without its owner, timestamp, attributes and privilege-granting mode bits.
 fn plain(entry: Entry) -> io::Result<Entry> {
     let mut names = entry.path.split(|byte| *byte == b'/');
     // In a layer, a name that begins with `.wh.` deletes another file.

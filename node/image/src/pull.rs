@@ -77,11 +77,12 @@ impl PullError {
 }
 
 impl ImageStore {
-    /// Asks the registry of `reference` whether it takes these credentials; the image itself need
+    /// Checks whether the registry of `reference` accepts these credentials. The image itself need
     /// not exist.
     ///
     /// # Errors
-    /// [`RegistryError::Denied`] when it does not, or why it could not be reached.
+    /// [`RegistryError::Denied`] if the registry rejects the credentials, or else the reason why it
+    /// could not be reached.
     pub async fn check_credentials(
         &self,
         reference: &Reference,
@@ -181,7 +182,8 @@ impl ImageStore {
         Ok(self.resolve(&id.to_string())?)
     }
 
-    /// The image that is here, if `layers` are what a push has made of its layers.
+    /// Returns the record of the local image `id`, if `layers` are the compressed forms that a push
+    /// produced from its layers.
     fn pushed_as(&self, id: &Digest, layers: &[Layer]) -> Option<ImageRecord> {
         let index = self.inner.index();
         let record = index.images.get(id)?;
@@ -194,9 +196,9 @@ impl ImageStore {
         (is_same && pairs.any(|(own, other)| own.blob != other.blob)).then(|| record.clone())
     }
 
-    /// The image's configuration. A stored copy is used only if the manifest is known here. A new
-    /// manifest may name the id of somebody else's image, so its registry must show that it has the
-    /// configuration.
+    /// Returns the image's configuration. A stored copy is used only if the manifest is already
+    /// known on this node. An unknown manifest could reference the id of somebody else's image, so
+    /// its registry must prove that it has the configuration by serving it.
     async fn config_bytes(
         &self,
         registry: &Registry,
@@ -205,8 +207,8 @@ impl ImageStore {
     ) -> Result<Vec<u8>, PullError> {
         let config = &manifest.config;
         let content = &self.inner.content;
-        // A push keeps only the digest of the manifest that it has sent, so a name with that digest
-        // also makes the manifest known.
+        // A push stores only the digest of the manifest that it sent. So the manifest also counts
+        // as known if an image name has that digest.
         let is_known = content.has_blob(manifest_digest)
             || self.inner.index().digests.keys().any(|name| name.digest() == Some(manifest_digest));
         match content.read_document(&config.digest) {
@@ -216,7 +218,8 @@ impl ImageStore {
     }
 }
 
-/// Follows indexes down to the manifest for the machine. The last value is the index that lists it.
+/// Follows indexes down to the manifest for this machine's platform. The last return value is the
+/// index that lists that manifest.
 pub(crate) async fn image_manifest(
     registry: &Registry,
     top: Fetched,

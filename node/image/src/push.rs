@@ -1,7 +1,7 @@
 //! Pushes an image to a registry: blobs first, and last the document that the name points to.
 //!
-//! Content from a registry is pushed byte for byte. Layers that were made here are compressed on
-//! the way.
+//! Content from a registry is pushed byte for byte. Layers that were created on this node are
+//! compressed during the push.
 
 use crate::assemble::FORM_FIELD;
 use crate::attestation::restate;
@@ -26,7 +26,8 @@ use tokio::sync::Semaphore;
 
 /// Blobs that one push works on at the same time.
 const UPLOADS_AT_ONCE_MAX: usize = 5;
-/// Repositories that are asked for a blob before it is sent.
+/// Maximum number of repositories from which a cross-repository mount is tried before a blob is
+/// uploaded.
 const MOUNT_SOURCES_MAX: usize = 3;
 
 /// The options of a push.
@@ -75,8 +76,9 @@ impl From<RegistryError> for PushError {
 }
 
 impl ImageStore {
-    /// Pushes an image under the tag of `target`, or without a tag only under its digest. The image
-    /// need not have that name. Dropping the future ends the push, and the tag stays as it was.
+    /// Pushes an image under the tag of `target`, or only by digest if `target` has no tag. The
+    /// image need not have that name locally. Dropping the future cancels the push, and leaves the
+    /// registry's tag unchanged.
     pub fn push<'a>(
         &'a self,
         image: &'a Image,
@@ -128,7 +130,7 @@ impl ImageStore {
     }
 }
 
-/// The manifest of `variant`, with these layers in their compressed form.
+/// Returns the manifest of `variant`, with the given layers replaced by their compressed forms.
 pub(crate) fn packed_form(
     manifest: &Stored,
     variant: &Variant,
@@ -161,8 +163,8 @@ struct Pusher<'a> {
 }
 
 impl Pusher<'_> {
-    /// Brings all manifests of the index into the repository, and returns the index that names them
-    /// as they were sent. `None`: one is neither here nor in the registry.
+    /// Pushes all manifests of the index, and returns an index that references them in their pushed
+    /// form. Returns `None` if a manifest is neither on this node nor in the registry.
     async fn index(&self, variants: &Variants) -> Result<Option<Stored>, PushError> {
         let (here, absent): (Vec<_>, Vec<_>) =
             variants.list.iter().partition(|variant| variant.is_available());
@@ -174,7 +176,8 @@ impl Pusher<'_> {
         let mut top = variants.top.clone();
         let mut moved = BTreeMap::<Digest, Digest>::new();
         for variant in here {
-            // Compression gives a manifest another digest, which its attestations must name.
+            // Compression changes a manifest's digest, so its attestations must be updated to
+            // reference the new digest.
             let subject = variant.subject.as_ref().and_then(|old| moved.get(old)).cloned();
             let sent = match subject.clone() {
                 Some(subject) => {
@@ -208,8 +211,9 @@ impl Pusher<'_> {
         Ok(Some(top))
     }
 
-    /// Takes a platform that is not here from a repository of the same registry that the image came
-    /// from.
+    /// Copies the manifest of a platform that this node lacks from another repository of the same
+    /// registry, one that the image came from. Returns whether the target repository has the
+    /// manifest afterwards.
     async fn borrow_manifest(&self, digest: &Digest) -> Result<bool, PushError> {
         if self.registry.has_manifest(digest).await? {
             return Ok(true);
@@ -229,7 +233,8 @@ impl Pusher<'_> {
         Ok(false)
     }
 
-    /// Sends the blobs of a manifest, and returns the manifest that names them as they were sent.
+    /// Uploads the blobs of a manifest, and returns a manifest that references them in their
+    /// uploaded form.
     async fn manifest(&self, variant: &Variant) -> Result<Stored, PushError> {
         let manifest = Stored::read(&self.store.inner.content, &variant.digest)?;
         let index = self.store.inner.index();
@@ -261,7 +266,7 @@ impl Pusher<'_> {
         Ok(packed_form(&manifest, variant, &packed))
     }
 
-    /// Brings one blob into the repository, compressed if there is a codec.
+    /// Ensures that one blob is in the repository, compressing it if a codec is given.
     async fn blob(
         &self,
         blob: &Digest,
@@ -308,8 +313,8 @@ impl Pusher<'_> {
         Ok(staged.await??.ok_or(RegistryError::Stopped)?)
     }
 
-    /// Whether the repository has `sent`, the form in which `blob` travels, or gets it from another
-    /// repository.
+    /// Whether the repository already has `sent`, the uploaded form of `blob`, or can mount it from
+    /// another repository.
     async fn is_there(
         &self,
         blob: &Digest,

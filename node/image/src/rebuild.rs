@@ -15,10 +15,10 @@ use shoal_tree::LAYER_BYTES_MAX;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Begins the names of damaged lists.
+/// The file name prefix of damaged image lists.
 const DAMAGED_PREFIX: &str = "index.json.damaged-";
 
-/// The damaged lists that were put aside and not removed yet.
+/// Returns the damaged image lists that were renamed and have not been removed yet.
 pub(crate) fn damaged_lists(root: &Path) -> Result<Vec<PathBuf>, ContentError> {
     let failed = |err| ContentError::io("read", root, err);
     let mut found = Vec::new();
@@ -32,8 +32,8 @@ pub(crate) fn damaged_lists(root: &Path) -> Result<Vec<PathBuf>, ContentError> {
     Ok(found)
 }
 
-/// Whether there are images but no list. Taking that for an empty list would delete the layers of
-/// running containers.
+/// Whether the store has images but no image list. Treating a missing list as empty would delete
+/// the layers of running containers.
 pub(crate) fn is_list_lost(content: &Content) -> Result<bool, ContentError> {
     if content.root().join(INDEX_FILE).exists() {
         return Ok(false);
@@ -41,7 +41,7 @@ pub(crate) fn is_list_lost(content: &Content) -> Result<bool, ContentError> {
     Ok(documents(content)?.into_iter().any(|manifest| image(content, manifest).is_some()))
 }
 
-/// Puts the damaged list aside and makes a new one, which is on the disk when this returns.
+/// Renames the damaged list and builds a new one, which is on disk when this returns.
 pub(crate) fn rebuild(content: &Content, reason: &str) -> Result<Index, ContentError> {
     let path = content.root().join(INDEX_FILE);
     let aside = put_aside(content, &path)?;
@@ -79,14 +79,15 @@ pub(crate) fn rebuild(content: &Content, reason: &str) -> Result<Index, ContentE
 fn put_aside(content: &Content, path: &Path) -> Result<PathBuf, ContentError> {
     let now = shoal_model::Timestamp::from(std::time::SystemTime::now()).0;
     let aside = content.root().join(format!("{DAMAGED_PREFIX}{now}"));
-    // An empty file stands for a missing list, so that `info` warns of that too.
+    // If the list is missing, an empty file is saved as the damaged list, so that `info` warns of
+    // this case too.
     let moved = if path.exists() { fs::rename(path, &aside) } else { fs::write(&aside, []) };
     moved.map_err(|err| ContentError::io("rename", path, err))?;
     sync_dir(content.root())?;
     Ok(aside)
 }
 
-/// Everything that an image needs is there; its layers can be unpacked again.
+/// Whether everything that the image needs is present, so that its layers can be unpacked again.
 fn is_whole(content: &Content, id: &Digest, record: &ImageRecord) -> bool {
     content.read_document(id).is_ok()
         && content.read_document(&record.manifest).is_ok()
@@ -116,7 +117,7 @@ fn documents(content: &Content) -> Result<Vec<Digest>, ContentError> {
     Ok(found)
 }
 
-/// The image that a blob is the manifest of, if it is one and all of the image is there.
+/// Returns the image that this blob describes, if the blob is a manifest and the image is complete.
 fn image(content: &Content, manifest: Digest) -> Option<(Digest, ImageRecord)> {
     let bytes = content.read_document(&manifest).ok()?;
     let Ok(Document::Manifest(parsed)) = Document::parse(&bytes) else {

@@ -8,7 +8,7 @@ use shoal_http::Proxies;
 use std::str::FromStr;
 use tokio::sync::watch;
 
-/// The present [`RegistrySettings`]. Clones share them.
+/// The current [`RegistrySettings`]. Clones share them.
 pub type SharedRegistrySettings = watch::Sender<RegistrySettings>;
 
 /// How registries are reached.
@@ -21,11 +21,11 @@ pub struct RegistrySettings {
     /// Tried in this order before `docker.io`.
     pub mirrors: Vec<Mirror>,
     pub proxies: Proxies,
-    /// How often a broken transfer is taken up again, if not [`crate::RETRIES_MAX`] times.
+    /// Maximum number of retries for an interrupted transfer. Defaults to [`crate::RETRIES_MAX`].
     pub retries_max: Option<u32>,
 }
 
-/// A text is not the address of a registry.
+/// The text is not a valid registry address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidAddress {
     #[error("expected HOST[:PORT] or a subnet such as 10.0.0.0/8")]

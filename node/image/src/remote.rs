@@ -1,4 +1,4 @@
-//! An image in a registry or in a client's OCI layout, of which only single layers are fetched.
+//! An image in a registry or in a client's OCI layout, whose layers are fetched individually.
 
 use crate::content::{ContentError, sync_dir};
 use crate::ensure::BlobSource;
@@ -24,8 +24,8 @@ use tokio::sync::mpsc;
 pub type Blob = mpsc::Receiver<std::io::Result<Bytes>>;
 type Layout = Box<dyn Fn(&Digest) -> Blob + Send + Sync>;
 
-/// The manifest and the configuration of an image. The layers that it fetches stay at least until
-/// it is dropped.
+/// The manifest and the configuration of an image. The layers that it fetches are kept at least
+/// until this value is dropped.
 pub struct RemoteImage {
     /// The digest of the index or manifest that its name points to.
     pub digest: Digest,
@@ -39,7 +39,7 @@ pub struct RemoteImage {
 }
 
 impl ImageStore {
-    /// Reads what a registry says about an image. Nothing is stored.
+    /// Fetches an image's metadata from its registry. Nothing is stored.
     pub fn remote_image<'a>(
         &'a self,
         reference: &'a Reference,
@@ -123,7 +123,8 @@ impl ImageStore {
         Ok(self.inner.content.read_document(digest)?)
     }
 
-    /// Stores a blob of at most `space` bytes, on which the caller has a hold.
+    /// Stores a blob of at most `space` bytes. The caller must have a `Hold` on the blob, which
+    /// protects it from garbage collection.
     async fn receive_blob(
         &self,
         layout: &Layout,
@@ -167,8 +168,9 @@ impl RemoteImage {
         below: &'a [Layer],
     ) -> BoxFuture<'a, Result<Vec<Layer>, PullError>> {
         Box::pin(async move {
-            // A layer that was pushed from here has a compressed blob in the registry. So a local
-            // uncompressed layer with the same diff id is used instead.
+            // For a layer that was pushed from this node, the registry has a compressed blob and
+            // this node an uncompressed one. The local layer with the same diff id is used instead
+            // of a download.
             let index = self.store.inner.index();
             let mut own = index.images.values().flat_map(|record| &record.layers);
             let own = own.find(|own| own.diff_id == layer.diff_id && own.blob == own.diff_id);
@@ -187,7 +189,7 @@ impl RemoteImage {
         Box::pin(self.ensure(self.layers.clone(), 0, progress))
     }
 
-    /// The first `present` layers are here.
+    /// The first `present` layers are already on this node.
     async fn ensure(
         &self,
         mut layers: Vec<Layer>,

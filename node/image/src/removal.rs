@@ -14,12 +14,12 @@ use std::sync::Arc;
 pub struct Removal {
     /// Whether to remove the image even if it has several names, or stopped containers use it.
     pub force: bool,
-    /// Leave parents that have neither a name nor another use.
+    /// Whether to keep parent images that are unnamed and otherwise unused.
     pub keep_parents: bool,
     /// The lease owners that are stopped containers.
     pub stopped: BTreeSet<String>,
-    /// Images that go only by force, and never as the parent of another. Each has the name of a
-    /// service that needs it.
+    /// Images that are removed only by force, and never implicitly as the parent of a removed
+    /// image. Each is mapped to the name of a service that needs it.
     pub needed: BTreeMap<Reference, String>,
 }
 
@@ -28,7 +28,7 @@ pub struct Removal {
 pub enum RemoveError {
     #[error(transparent)]
     Resolve(#[from] ResolveError),
-    /// The last name of an image in use.
+    /// The name is the last one of an image that is in use.
     #[error("conflict: unable to remove repository reference \"{name}\" (must force) - {user} is using its referenced image {}", id.short())]
     LastName { name: String, user: String, id: Digest },
     /// The image itself is needed.
@@ -44,8 +44,8 @@ pub enum RemoveError {
 type Edit = Box<dyn FnOnce(&mut Remover<'_>) -> Result<(), RemoveError> + Send>;
 
 impl ImageStore {
-    /// Takes a name away, or all names of an id. The image goes with its last name, unless
-    /// something needs it.
+    /// Removes one name, or all names if given an image id. Removing the last name also removes the
+    /// image, unless something needs it.
     pub async fn remove(
         &self,
         name_or_id: &str,
@@ -55,7 +55,8 @@ impl ImageStore {
         self.edit(Box::new(move |remover| remover.remove(&text, &how))).await
     }
 
-    /// The ids of the images with these names. A digest finds its image whatever the repository is.
+    /// Returns the ids of the images with these names. A name with a digest matches regardless of
+    /// its repository.
     pub fn ids_of<'a>(&self, names: impl Iterator<Item = &'a Reference>) -> BTreeSet<Digest> {
         let index = self.inner.index();
         names.filter_map(|name| id_of(&index, name).cloned()).collect()
@@ -66,13 +67,13 @@ impl ImageStore {
         self.sweep(move |id, standing| *standing == KeepReason::Step && !keep.contains(id)).await
     }
 
-    /// Removes retired images whose last container went in a crash. All containers must have their
-    /// leases.
+    /// Removes retired images that were left behind because a crash interrupted the removal of
+    /// their last container. All containers must already hold their leases.
     pub async fn remove_retired(&self) -> Result<Vec<Removed>, RemoveError> {
         self.sweep(|_, standing| matches!(standing, KeepReason::Retired(_))).await
     }
 
-    /// Removes the layers and blobs that no image needs; a pull that runs keeps what it has.
+    /// Removes the layers and blobs that no image needs. Content of a pull in progress is kept.
     pub async fn collect_garbage(&self) -> Result<Vec<Digest>, RemoveError> {
         let inner = Arc::clone(&self.inner);
         Ok(shoal_spawn::spawn_blocking(move || inner.collect_garbage()).await??)
@@ -113,7 +114,8 @@ impl ImageStore {
 }
 
 impl ImageLease {
-    /// Ends the lease because its owner is gone for good. A retired image goes with its last owner.
+    /// Ends the lease because its owner is permanently gone. If this was the last lease on a
+    /// retired image, the image is removed.
     pub async fn release(self) {
         if !matches!(self.inner.index().standing(&self.image), KeepReason::Retired(_)) {
             return;
@@ -160,10 +162,11 @@ impl Remover<'_> {
             Err(RemoveError::Needed { id: id.clone(), can_force: true, reason })
         };
         if let Some(name) = name {
-            // A service without a digest finds its image only by this tag.
+            // A service that is not pinned to a digest can find its image only by this tag.
             check_needs(&|used| used.digest().is_none() && *used == name)?;
             self.untag(&name);
-            // The digests of a repository go with its last tag.
+            // Removing the image's last tag in a repository also removes its digest names in that
+            // repository.
             let mut siblings = self.names(&id);
             siblings.retain(|other| other.repository() == name.repository());
             if name.digest().is_none() && siblings.iter().all(|other| other.digest().is_some()) {
@@ -244,7 +247,7 @@ fn id_of<'a>(index: &'a Index, name: &Reference) -> Option<&'a Digest> {
     name.digest().map_or_else(|| index.names.get(name), |digest| index.pinned(digest))
 }
 
-/// A lease's owner is a container's id, or words such as `a build`.
+/// Describes a lease's owner, which is either a container id or a phrase such as `a build`.
 fn user(holder: &str, state: &str) -> String {
     if holder.contains(' ') { holder.to_owned() } else { format!("{state}container {holder:.12}") }
 }

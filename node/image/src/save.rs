@@ -1,5 +1,6 @@
-//! Writes images as one archive that is both an OCI layout and Docker's own format. Blobs stay as
-//! they were received. Under the digest that a push gave it, an image is written as it was sent.
+//! Writes images as one archive that is both an OCI layout and Docker's own format. Blobs are
+//! written as they were received. An image that is requested by the digest from a push is written
+//! in its pushed form.
 
 use crate::archive::{DockerEntry, NAME_ANNOTATIONS, blob_name};
 use crate::compress::{Codec, compress};
@@ -36,7 +37,8 @@ struct Saved {
     repacked: Repacked,
 }
 
-/// Compressed layers that are not kept, each with the blob and the codec that make it again.
+/// Compressed layers that are not stored, each with the blob and the codec from which it can be
+/// recreated.
 type Repacked = BTreeMap<Digest, (Digest, Codec)>;
 
 type Archive = mpsc::Receiver<io::Result<Bytes>>;
@@ -136,7 +138,7 @@ impl ImageStore {
                 all.top.clone()
             }
             1 => first.clone(),
-            // Entries whose manifests are not saved are removed, because other programs refuse an
+            // Entries whose manifests are not saved are removed, because other programs reject an
             // index with missing manifests.
             _ => all.top.edited(&|index| {
                 if let Some(Value::Array(entries)) = index.get_mut("manifests") {
@@ -173,7 +175,8 @@ impl ImageStore {
     }
 }
 
-/// The manifests for `platforms` with their attestations, or else all that are here. Never empty.
+/// Returns the manifests for `platforms` with their attestations, or else all manifests that are on
+/// this node. Never empty.
 fn chosen(
     all: &Variants,
     name: &str,
@@ -217,7 +220,7 @@ fn write_blobs(
     Ok(())
 }
 
-/// A file without a name, with the bytes that a push has sent for the layer `plain`.
+/// Recreates the compressed bytes that a push sent for the layer `plain`, in an unnamed file.
 fn repack(content: &Arc<Content>, plain: &Digest, codec: Codec, sent: &Digest) -> io::Result<File> {
     match compress(content, plain, codec, &|| true).map_err(io::Error::other)? {
         Some(staged) if staged.digest == *sent => File::open(staged.path()),
@@ -231,7 +234,7 @@ fn write_file(name: &str, mut bytes: &[u8], sink: &mut Sink<'_>) -> io::Result<(
     sink(Entry { size: bytes.len() as u64, ..Entry::new(name, Kind::File, 0o644) }, &mut bytes)
 }
 
-/// Writes the indexes, and the lists of both formats.
+/// Writes the indexes, and the image lists of both the OCI and the Docker format.
 fn write_lists(
     saved: &[Saved],
     mut written: BTreeSet<Digest>,

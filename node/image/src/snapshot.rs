@@ -20,7 +20,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 const INFO_VERSION: u32 = 1;
-/// Digits of a link name; more are taken if two chains share them.
+/// The number of digits in a link name. More are used if two chain ids have the same prefix.
 const LINK_DIGITS: usize = 10;
 
 #[derive(Serialize, Deserialize)]
@@ -30,7 +30,7 @@ struct InfoFile {
     info: SnapshotInfo,
 }
 
-/// The chain ids of a row of layers, lowest first.
+/// Returns the chain ids of a sequence of layers, lowest first.
 pub(crate) fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     let mut chain: Vec<Digest> = Vec::with_capacity(diff_ids.len());
     for diff_id in diff_ids {
@@ -43,7 +43,7 @@ pub(crate) fn chain_ids(diff_ids: &[Digest]) -> Vec<Digest> {
     chain
 }
 
-/// Gives layers the chain ids of their places in this row.
+/// Recomputes each layer's chain id from its position in `layers`.
 pub(crate) fn rechain(layers: &mut [Layer]) {
     let diff_ids: Vec<_> = layers.iter().map(|layer| layer.diff_id.clone()).collect();
     for (layer, chain_id) in layers.iter_mut().zip(chain_ids(&diff_ids)) {
@@ -112,7 +112,7 @@ impl Content {
             if self.snapshot(chain)?.is_some() {
                 return Ok(());
             }
-            // Containers may run on the tree, so only its record is replaced.
+            // Containers may be using the existing tree, so only its metadata is replaced.
             if target.join("fs").is_dir() {
                 let lost = target.join("layer.json");
                 fs::rename(&record, &lost).map_err(|err| ContentError::io("rename", lost, err))?;
@@ -127,8 +127,9 @@ impl Content {
         sync_dir(&self.snapshots_dir())
     }
 
-    /// Gives directories that the archive used without listing them the owner, mode and time of the
-    /// layer below, so that the merged tree does not change for them.
+    /// An archive may use a directory without having an entry for it. This gives each such
+    /// directory the owner, mode and time that it has in the layer below, so that they don't change
+    /// in the merged tree.
     fn inherit_metadata(&self, staged: &StagedLayer, below: &[Digest]) -> Result<(), ContentError> {
         let tree = staged.dir.0.join("fs");
         for path in &staged.unpacked.implicit {
@@ -154,7 +155,7 @@ impl Content {
         Ok(())
     }
 
-    /// A short path to a snapshot's tree: a mount option is limited to one page.
+    /// Returns a short path to a snapshot's tree, because mount options are limited to one page.
     pub(crate) fn short_link(&self, chain: &Digest) -> Result<PathBuf, ContentError> {
         let target = Path::new("../snapshots").join(chain.hex()).join("fs");
         let mut digits = LINK_DIGITS;

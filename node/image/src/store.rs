@@ -19,7 +19,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-/// Layers that are transferred and unpacked at the same time, over all pulls.
+/// Maximum number of layers that are transferred and unpacked concurrently, across all pulls.
 pub const LAYERS_AT_ONCE_MAX: usize = 3;
 
 /// How to open a store.
@@ -34,7 +34,7 @@ pub struct ImageStoreOptions {
     pub certs_dir: Option<PathBuf>,
     /// Limits for one layer.
     pub limits: UnpackLimits,
-    /// The registries that may be asked.
+    /// Restricts which registries may be contacted.
     pub reach: shoal_http::Reach,
 }
 
@@ -57,7 +57,7 @@ pub enum ResolveError {
     /// Nothing has this name or id.
     #[error("No such image: {name}")]
     NotFound { name: String },
-    /// The id is too short.
+    /// The id prefix matches more than one image.
     #[error("image id `{prefix}` is ambiguous: {count} images begin with it")]
     Ambiguous {
         prefix: String,
@@ -82,12 +82,12 @@ pub enum ResolveError {
     Damaged { name: String },
 }
 
-/// Why a name could not be given.
+/// Why an image could not be tagged.
 #[derive(Debug, thiserror::Error)]
 pub enum TagError {
     #[error(transparent)]
     Resolve(#[from] ResolveError),
-    /// A name with a digest can't be given by hand.
+    /// A name with a digest can't be assigned manually.
     #[error("refusing to create a tag with a digest reference")]
     DigestReference,
     /// Reading or writing the store's files failed.
@@ -129,12 +129,12 @@ pub(crate) struct Inner {
     pub(crate) verified: Verified,
     pub(crate) content: Arc<Content>,
     pub(crate) options: ImageStoreOptions,
-    /// Limits the layers in progress, separately for each registry. So a slow registry, which any
-    /// deployer can name, holds up no other.
+    /// Limits the layers in progress, separately for each registry. Any user who deploys can
+    /// specify a slow registry, and that must not delay pulls from other registries.
     pub(crate) permits: Semaphores<Option<String>>,
     /// One layer at a time is compressed, by all CPUs.
     pub(crate) compressing: Arc<tokio::sync::Mutex<()>>,
-    /// Held while the list changes and while rubbish is collected.
+    /// Held while the image list changes and during garbage collection.
     writer: Mutex<()>,
     index: Mutex<Arc<Index>>,
     configs: Mutex<HashMap<Digest, Arc<ParsedConfig>>>,
@@ -148,7 +148,7 @@ pub(crate) struct Inner {
 
 #[derive(Debug, Default)]
 struct Uses {
-    /// Blobs and snapshots that are being brought in or are in use.
+    /// Reference counts of the blobs and snapshots that are being added or are in use.
     holds: BTreeMap<Digest, usize>,
     /// Maps each image to the owners of its leases.
     leases: BTreeMap<Digest, Vec<String>>,
@@ -220,8 +220,8 @@ impl ImageStore {
         })?;
         let name = || name_or_id.to_owned();
         let image = self.inner.image(&id).ok_or_else(|| ResolveError::Damaged { name: name() })?;
-        // Any digest can be written behind a name, so a stack's name must not lead to the image of
-        // another.
+        // Any digest can be appended to any name, so check that a name in one stack does not
+        // resolve to an image from outside that stack.
         let pinned = Reference::parse(name_or_id).ok().filter(|name| name.digest().is_some());
         match pinned.as_ref().and_then(stack_of) {
             Some(stack) if image.stack() != Some(stack.as_str()) => {
@@ -266,7 +266,8 @@ impl ImageStore {
         .await?
     }
 
-    /// The directories for overlayfs, unpacked from the blobs where they are missing.
+    /// Returns the layer directories for overlayfs. Missing ones are first unpacked from their
+    /// blobs.
     ///
     /// # Errors
     /// [`PrepareError`].
@@ -351,7 +352,7 @@ impl Drop for ImageLease {
     }
 }
 
-/// Keeps blobs and snapshots from the garbage collection; ends when dropped.
+/// Protects blobs and snapshots from garbage collection until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Hold {
     inner: Arc<Inner>,
@@ -394,7 +395,8 @@ impl Inner {
         Hold { inner: Arc::clone(self), names }
     }
 
-    /// One caller at a time works on a layer; the others find it done.
+    /// Returns the lock of a layer. Only one caller at a time works on the layer, and those that
+    /// waited then find the work done.
     pub(crate) fn layer_lock(&self, chain: &Digest) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.layer_locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
@@ -406,7 +408,7 @@ impl Inner {
         lock
     }
 
-    /// Changes the list: on the disk first, then for readers.
+    /// Updates the image list. The change is written to disk before readers can see it.
     pub(crate) fn change<T, E: From<ContentError>>(
         &self,
         change: impl FnOnce(&mut Index) -> Result<T, E>,
@@ -505,7 +507,7 @@ impl Inner {
         })
     }
 
-    /// The id, and the name if it was found by one.
+    /// Looks up an image. Returns its id, and the matching name if it was found by name.
     pub(crate) fn find(&self, text: &str) -> Result<(Digest, Option<Reference>), ResolveError> {
         let index = self.index();
         let not_found = || ResolveError::NotFound { name: text.to_owned() };
@@ -557,7 +559,8 @@ impl Inner {
         ImageLease { inner: Arc::clone(self), image: id.clone(), holder: holder.to_owned() }
     }
 
-    /// Removes blobs and snapshots that neither the list nor a hold needs; returns the snapshots.
+    /// Removes blobs and snapshots that are neither referenced by the image list nor protected by a
+    /// `Hold`. Returns the removed snapshots.
     pub(crate) fn collect_garbage(&self) -> Result<Vec<Digest>, ContentError> {
         let mut rubbish = Vec::new();
         let mut gone = Vec::new();
@@ -578,8 +581,8 @@ impl Inner {
                 }
             }
             for name in file_names(&self.content.snapshots_dir())? {
-                // Every chain id is a SHA-256, but for the lowest layer of an image that uses
-                // SHA-512 for it.
+                // Every chain id is a SHA-256, except for a lowest layer whose diff id is a
+                // SHA-512.
                 let ids = ["sha256", "sha512"].map(|a| format!("{a}:{name}").parse::<Digest>());
                 let id = ids.into_iter().find_map(Result::ok);
                 let path = self.content.snapshots_dir().join(name);
@@ -599,7 +602,8 @@ impl Inner {
         Ok(gone)
     }
 
-    /// Takes a file out of sight; it is deleted when `rubbish` is dropped, outside of any lock.
+    /// Moves a file to a temporary path. It is deleted when `rubbish` is dropped, outside of any
+    /// lock.
     fn set_aside(&self, path: PathBuf, rubbish: &mut Vec<TmpPath>) -> Result<(), ContentError> {
         let aside = self.content.tmp_path();
         fs::rename(&path, &aside).map_err(|err| ContentError::io("rename", path, err))?;

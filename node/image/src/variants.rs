@@ -1,4 +1,5 @@
-//! The platforms of an image: the index that it came with, and which of its manifests are here.
+//! The platforms of an image: the index that it came with, and which of the index's manifests are
+//! on this node.
 //!
 //! One platform is unpacked and can run. The others are only blobs, which `save`, `push` and
 //! `share` pass on.
@@ -18,7 +19,7 @@ use shoal_model::image::digest::Digest;
 use shoal_model::image::hash::sha256;
 use shoal_model::spec::Platform;
 
-/// An index with more entries is not kept.
+/// Maximum number of entries in an index. A larger index is not stored.
 pub(crate) const VARIANTS_MAX: usize = 256;
 /// Names the manifest that an attestation is about.
 pub(crate) const SUBJECT_ANNOTATION: &str = "vnd.docker.reference.digest";
@@ -34,7 +35,7 @@ pub(crate) struct Stored {
 impl Stored {
     pub(crate) fn new(digest: Digest, bytes: Bytes) -> Self {
         let json: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        // OCI allows a document not to name its own type.
+        // OCI allows a document to omit its own media type.
         let kinds = if json["manifests"].is_array() {
             [OCI_INDEX, DOCKER_INDEX]
         } else {
@@ -47,7 +48,7 @@ impl Stored {
         Ok(Self::new(digest.clone(), content.read_document(digest)?.into()))
     }
 
-    /// Another document, with all fields that `edit` leaves alone.
+    /// Returns an edited copy of the document. Fields that `edit` does not change are preserved.
     pub(crate) fn edited(&self, edit: &dyn Fn(&mut serde_json::Map<String, Value>)) -> Self {
         let mut json = serde_json::from_slice(&self.bytes).unwrap_or_default();
         edit(&mut json);
@@ -75,7 +76,7 @@ pub struct Variant {
     pub subject: Option<Digest>,
     /// Bytes of its blobs, if they are here.
     pub content_bytes: u64,
-    /// The configuration and the layers; empty unless all of them are here.
+    /// The blobs of the configuration and the layers. Empty unless all of them are on this node.
     pub(crate) blobs: Vec<Digest>,
 }
 
@@ -146,7 +147,7 @@ impl Variants {
         self.top.digest != self.own().digest
     }
 
-    /// The manifest for a platform, which must be here.
+    /// Returns the manifest for a platform, which must be available on this node.
     pub(crate) fn select(&self, name: &str, wanted: &Platform) -> Result<&Variant, ResolveError> {
         let others = self.list.iter().filter(|variant| variant.is_available());
         let fitting = [self.own()].into_iter().chain(others).filter(|one| one.is_for(wanted));
@@ -157,8 +158,9 @@ impl Variants {
         })
     }
 
-    /// The blobs of a whole OCI layout, and the descriptor of the last, which is its top. An index
-    /// with gaps is left out.
+    /// Returns the blobs of a complete OCI layout, and the descriptor of the last one, which is the
+    /// layout's root. If some of the index's manifests are missing, the index is left out and only
+    /// this machine's manifest is used.
     pub fn layout(&self) -> (Vec<Digest>, Value) {
         if self.has_index() && self.list.iter().all(Variant::is_available) {
             return (self.content(), self.descriptor());
@@ -167,7 +169,7 @@ impl Variants {
         (own.blobs.iter().chain([&own.digest]).cloned().collect(), own.descriptor.clone())
     }
 
-    /// Everything that must stay while the image is read.
+    /// Returns all blobs that must be kept while the image is read.
     pub(crate) fn content(&self) -> Vec<Digest> {
         let parts =
             self.list.iter().flat_map(|variant| variant.blobs.iter().chain([&variant.digest]));
@@ -176,8 +178,8 @@ impl Variants {
 }
 
 impl ImageStore {
-    /// The configuration and the layers of one platform of an image, if they are here and fit each
-    /// other.
+    /// Returns the configuration and the layers for one platform of an image, if they are on this
+    /// node and the layers match the configuration.
     pub async fn variant(&self, image: &Image, wanted: &Platform) -> Option<(Value, Vec<Layer>)> {
         let (config, layers) = self.claimed_variant(image, wanted)?;
         for layer in &layers {
@@ -233,8 +235,8 @@ impl Inner {
         Some((top, list.collect()))
     }
 
-    /// The index of an image that keeps other platforms, and those of its manifests that are whole
-    /// and no attestations.
+    /// For an image that is also stored for other platforms, returns its index and those manifests
+    /// that are complete and are not attestations.
     pub(crate) fn kept_platforms(
         &self,
         index: &Index,
@@ -252,7 +254,8 @@ impl Inner {
     }
 }
 
-/// The image's own blobs are always listed, so that a missing one is an error that names it.
+/// The image's own blobs are always listed, even if missing, so that a missing blob causes an error
+/// that identifies it.
 fn with_own(top: Stored, mut list: Vec<Variant>, own: usize, image: &Image) -> Variants {
     let layers = image.layers.iter().map(|layer| &layer.blob);
     list[own].blobs = [&image.id].into_iter().chain(layers).cloned().collect();

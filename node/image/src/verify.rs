@@ -1,7 +1,8 @@
-//! Whether a blob holds the tar that a configuration says it does.
+//! Verifies that a blob contains the tar that an image configuration declares.
 //!
-//! That the blob and a snapshot of the tar are both here proves nothing: they may have come from
-//! different senders. Every pair in the list of images has been verified.
+//! Having both the blob and a snapshot of the tar on this node proves nothing, because they may
+//! have come from different senders. Every pair of blob and diff id in the image list has been
+//! verified.
 
 use crate::content::Content;
 use crate::image::Layer;
@@ -16,8 +17,8 @@ use std::io::{self, BufReader, Cursor, Read as _};
 
 const RECENT_PAIRS_MAX: usize = 1024;
 
-/// Blobs with their diff ids that were verified lately. Pulls that run at once share them before
-/// any image is listed.
+/// Recently verified pairs of blob and diff id. Concurrent pulls share them before any of their
+/// images is in the image list.
 #[derive(Debug, Default)]
 pub(crate) struct Verified(Mutex<VecDeque<(Digest, Digest)>>);
 
@@ -37,7 +38,8 @@ impl Verified {
         recent.iter().any(|(blob, diff_id)| *blob == layer.blob && *diff_id == layer.diff_id)
     }
 
-    /// Reads the blob unless the pair is known, and at most `bytes_max` of its tar. Blocks.
+    /// Checks a blob against its diff id, unless the pair is already verified. Reads at most
+    /// `bytes_max` of the tar. Blocks.
     pub(crate) fn check(
         &self,
         content: &Content,

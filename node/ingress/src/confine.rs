@@ -1,4 +1,5 @@
-//! Takes from the proxy all that it does not need to move bytes between TCP sockets.
+//! Sandboxes the proxy: removes every privilege that it does not need to move bytes between TCP
+//! sockets.
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -15,9 +16,9 @@ const SOCKET_TYPE_MASK: u32 = 0xf;
 /// highest descriptor in use.
 const FILES_MAX: u64 = 1 << 17;
 
-/// No call here takes a path, starts a program, or reaches another process. `recvmsg` is absent
-/// because a process can send a descriptor to itself, and would so get a listener under a number
-/// that no rule protects.
+/// The system calls that are always allowed. None of them takes a path, starts a program, or
+/// reaches another process. `recvmsg` is absent because a process can send a descriptor to itself,
+/// and would so get a copy of a listener under a number that no seccomp rule protects.
 const ALWAYS: &str = "
     accept4 connect getpeername getsockname getsockopt setsockopt shutdown recvfrom sendto sendmsg
     read readv write writev close
@@ -26,8 +27,8 @@ const ALWAYS: &str = "
     clock_gettime gettimeofday clock_nanosleep nanosleep restart_syscall
     rseq set_robust_list sigaltstack rt_sigaction rt_sigprocmask rt_sigreturn getpid gettid exit exit_group";
 
-/// Closes all descriptors but the standard streams and `kept`. Whoever started the daemon may have
-/// left any file open.
+/// Closes all descriptors except the standard streams and `kept`. The process that started the
+/// daemon may have left any file open.
 ///
 /// # Safety
 /// Nothing in this process may own another descriptor.
@@ -35,15 +36,16 @@ pub(crate) unsafe fn close_inherited(kept: &[RawFd]) -> io::Result<()> {
     let names = std::fs::read_dir("/proc/self/fd")?.flatten().map(|entry| entry.file_name());
     let open: Vec<RawFd> = names.filter_map(|name| name.to_str()?.parse().ok()).collect();
     for fd in open.into_iter().filter(|fd| *fd > libc::STDERR_FILENO && !kept.contains(fd)) {
-        // SAFETY: it has no owner. That of the listing is closed already, which only makes this
-        // call fail.
+        // SAFETY: the descriptor has no owner. The descriptor of the directory listing is already
+        // closed, which only makes this call fail.
         unsafe { libc::close(fd) };
     }
     Ok(())
 }
 
-/// Moves the listeners above the limit on descriptors. The filter knows them by their numbers, so
-/// no connection may get one of those after the listeners are closed.
+/// Moves the listeners to descriptor numbers above the descriptor limit. The seccomp filter
+/// identifies them by number, so no connection may reuse one of those numbers after the listeners
+/// are closed.
 pub(crate) fn set_apart(listeners: [TcpListener; 2]) -> io::Result<[TcpListener; 2]> {
     let limit = getrlimit(Resource::RLIMIT_NOFILE)?.0.min(FILES_MAX).saturating_sub(2);
     let lowest = RawFd::try_from(limit).map_err(io::Error::other)?;
@@ -56,8 +58,8 @@ pub(crate) fn set_apart(listeners: [TcpListener; 2]) -> io::Result<[TcpListener;
     Ok([http?, https?])
 }
 
-/// Confines this process, whose working directory must be empty. It must be root, and have one
-/// thread.
+/// Sandboxes this process. The process must run as root, have one thread, and have an empty working
+/// directory.
 pub(crate) fn confine(listeners: [RawFd; 2]) -> io::Result<()> {
     let score = shoal_runtime::oom_score::PROXY.to_string();
     if let Err(err) = std::fs::write("/proc/self/oom_score_adj", score) {
@@ -79,7 +81,8 @@ fn protect(shared: RawFd) -> io::Result<Filter> {
         ("setsockopt", &on_it),
         ("shutdown", &on_it),
         ("ioctl", &on_it),
-        // With the address family `AF_UNSPEC`, each of these three ends the listening.
+        // With the address family `AF_UNSPEC`, each of these three calls makes the socket stop
+        // listening.
         ("connect", &on_it),
         ("sendto", &on_it),
         ("sendmsg", &on_it),

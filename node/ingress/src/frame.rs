@@ -11,12 +11,13 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// The supervisor's socket in the run root.
 pub(crate) const SOCKET: &str = "proxy.sock";
-/// The messages of supervisor and proxy, in the run root.
+/// The log file of the supervisor and the proxy, in the run root.
 pub(crate) const LOG: &str = "proxy.log";
-/// The empty directory in the run root that is the root of each proxy.
+/// The empty directory in the run root that each proxy uses as its root directory.
 pub(crate) const ROOT: &str = "proxy.root";
 
-/// Route by this encoded `IngressState`. The first one makes a proxy accept connections.
+/// The body is an encoded `IngressState`, which the proxy must use for routing. A proxy starts to
+/// accept connections when it receives its first state.
 pub(crate) const STATE: u8 = 1;
 /// Reply with the encoded `ProxyCounters`.
 pub(crate) const COUNTERS: u8 = 2;
@@ -26,14 +27,14 @@ pub(crate) const COUNTERS: u8 = 2;
 pub(crate) const TRAFFIC_POLL: u8 = 6;
 /// Close the listeners, and exit when the open connections have ended.
 pub(crate) const DRAIN: u8 = 3;
-/// Reply with one byte: 1 if a request is still in a task that a state has removed, and
-/// otherwise 0.
+/// Reply with one byte: 1 if a task that was removed from the state still has a request in flight,
+/// and otherwise 0.
 pub(crate) const BUSY: u8 = 4;
-/// Reply with the encoded set of the tasks that a state has removed, and that still have a request.
-/// A proxy of 0.1.0 does not know this request.
+/// Reply with the encoded set of tasks that were removed from the state and still have a request in
+/// flight. A proxy of version 0.1.0 does not support this request.
 pub(crate) const DRAINING_TASKS: u8 = 5;
-/// Reply with the encoded requests of each route and version since the last such request. A proxy
-/// of 0.1.0 does not know it.
+/// Reply with the encoded request counts of each route and version since the previous
+/// `TAKE_REQUESTS`. A proxy of version 0.1.0 does not support this request.
 pub(crate) const TAKE_REQUESTS: u8 = 16;
 /// Reply with the encoded `FailedRequest`s since the last such request. A proxy of 0.2.0 does not
 /// know it.
@@ -42,15 +43,15 @@ pub(crate) const TAKE_FAILURES: u8 = 17;
 /// `None` until the probes have ended. A proxy of 0.3.0 does not know it.
 pub(crate) const PROBE_ROUTES: u8 = 18;
 pub(crate) const DONE: u8 = 128;
-/// The body is a sentence.
+/// The request failed. The body is an error message.
 pub(crate) const FAILED: u8 = 129;
-/// The body is a port that another socket has, as `u16 LE`.
+/// A port is in use by another socket. The body is the port number, as `u16 LE`.
 pub(crate) const PORT_TAKEN: u8 = 130;
-/// The state is in use, but by a proxy from an earlier binary. The body is a sentence that says
-/// why.
+/// The state was applied, but by a proxy that runs an earlier binary. The body is a message that
+/// says why.
 pub(crate) const OUTDATED: u8 = 131;
 
-/// How long open connections may go on when no proxy is wanted any more.
+/// How long open connections get to finish once the proxy is no longer needed.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The size limit of a reply, which may come from a compromised proxy.
 pub(crate) const REPLY_BYTES_MAX: usize = 32 << 20;
@@ -71,7 +72,7 @@ impl Frame {
         Self { kind: FAILED, body: reason.to_string().into_bytes() }
     }
 
-    /// The body, made fit for a log or a terminal.
+    /// Returns the body, sanitized for a log or a terminal.
     pub(crate) fn reason(&self) -> String {
         printable(&String::from_utf8_lossy(&self.body), REASON_CHARS_MAX)
     }

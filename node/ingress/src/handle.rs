@@ -52,10 +52,11 @@ pub struct ProxyOptions {
     pub port_holder: PortHolder,
 }
 
-/// What is wrong with the proxy. The last state is sent again until nothing is.
+/// Why the proxy is not working as configured. The last state is resent until the problem is
+/// resolved.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProxyError {
-    /// Something else has one of the proxy's ports.
+    /// One of the proxy's ports is already in use.
     #[error(
         "routes need port {port}, which {holder} has: free the port, or make other nodes the ingress nodes"
     )]
@@ -63,7 +64,7 @@ pub enum ProxyError {
     /// The supervisor or the proxy did not start, or did not answer.
     #[error("{reason}; see `{}`", log.display())]
     Failed { reason: String, log: PathBuf },
-    /// The proxy routes by the last state, but is not of the daemon's version.
+    /// The proxy uses the last state, but its version differs from the daemon's.
     #[error("the proxy of an earlier version is still serving: {reason}; see `{}`", log.display())]
     Outdated { reason: String, log: PathBuf },
     /// The daemon's runtime is shutting down.
@@ -91,8 +92,8 @@ enum Call {
 }
 
 impl ProxyHandle {
-    /// Starts no process. A proxy that is running already keeps its state until the first
-    /// [`Self::apply`].
+    /// Creates the handle, without starting a process. A proxy that is already running keeps its
+    /// state until the first [`Self::apply`].
     pub fn start(options: ProxyOptions) -> Self {
         let (calls, queue) = mpsc::channel(QUEUE_MAX);
         let (report, problem) = watch::channel(None);
@@ -102,12 +103,13 @@ impl ProxyHandle {
         Self { calls, problem }
     }
 
-    /// Returns when the proxy routes by `state`. Without routes, the proxy ends and its ports are
-    /// free.
+    /// Applies `state`, and returns once the proxy uses it for routing. If the state has no routes,
+    /// the proxy exits and releases its ports.
     ///
     /// # Errors
-    /// When the first attempt fails. More follow, and [`Self::problem`] tells how they went. A
-    /// failed upgrade is such a problem, but no error if the earlier proxy has taken the state.
+    /// The first attempt failed. Retries continue, and [`Self::problem`] reports their outcome. A
+    /// failed upgrade is also reported there, but is not returned as an error if the earlier proxy
+    /// has accepted the state.
     pub async fn apply(&self, state: Arc<IngressState>) -> Result<(), ProxyError> {
         match self.call(|reply| Call::Apply(state, reply)).await {
             Some(Err(ProxyError::Outdated { .. })) => Ok(()),
@@ -115,21 +117,21 @@ impl ProxyHandle {
         }
     }
 
-    /// The tasks that [`Self::apply`] has removed, and that still have a request. WebSockets and
-    /// event streams don't count. `None`: there may be such tasks, but the proxy does not name
-    /// them.
+    /// Returns the tasks that [`Self::apply`] has removed and that still have a request in flight.
+    /// WebSockets and event streams don't count. Returns `None` if there may be such tasks, but the
+    /// proxy does not report which.
     pub async fn draining(&self) -> Option<BTreeSet<TaskId>> {
         self.call(Call::Draining).await.unwrap_or(Some(BTreeSet::new()))
     }
 
-    /// Ends the proxy, if there is one. Requests that have begun get some time to finish.
+    /// Stops the proxy, if one is running. Requests in flight get some time to finish.
     pub async fn stop(&self) {
-        // A failure has been logged.
+        // Any failure has already been logged.
         drop(self.apply(Arc::default()).await);
     }
 
-    /// The responses to the proxy's probes of some routes, if a proxy runs that knows the question.
-    /// The caller bounds the wait.
+    /// Returns the responses to the proxy's probes of some routes, if a proxy is running and
+    /// supports this request. The caller must apply a timeout.
     pub async fn probe_routes(&self, question: &ProbeRoutes) -> Option<RouteResponses> {
         let mut polls = tokio::time::interval(Duration::from_millis(20));
         loop {
@@ -141,14 +143,14 @@ impl ProxyHandle {
         }
     }
 
-    /// The proxy's answer to the leader's poll, if one is running that supports polls. Trust none
-    /// of it.
+    /// Returns the proxy's response to the leader's poll, if a proxy is running and supports polls.
+    /// The response is untrusted.
     pub async fn traffic_poll(&self, traffic_poll: TrafficPoll) -> Option<TrafficPollAnswer> {
         self.call(|reply| Call::TrafficPoll(traffic_poll, reply)).await.flatten()
     }
 
-    /// What the proxy has counted since it started, if one is running. It faces the internet: trust
-    /// none of it.
+    /// Returns the proxy's counters since it started, if a proxy is running. They are untrusted,
+    /// because the proxy faces the internet.
     pub async fn counters(&self) -> Option<ProxyCounters> {
         self.call(Call::Counters).await.flatten()
     }
@@ -164,14 +166,15 @@ impl ProxyHandle {
         self.call(Call::TakeFailures).await.flatten().unwrap_or_default()
     }
 
-    /// The routes of the last state that have the option `hide-paths`, each after its service.
+    /// Returns the routes of the last state that have the option `hide-paths`, each paired with its
+    /// service.
     pub async fn hiding_routes(&self) -> BTreeSet<(ServiceId, String)> {
         let state = self.call(Call::Wanted).await.flatten().unwrap_or_default();
         let hiding = state.routes.iter().filter(|(_, route)| route.options.hides_paths);
         hiding.map(|(key, route)| (route.service_id, key.to_string())).collect()
     }
 
-    /// Why the proxy does not route by the last state, or is of an earlier version.
+    /// Returns why the proxy is not using the last state, or why it runs an earlier version.
     pub fn problem(&self) -> Option<String> {
         self.problem.borrow().as_ref().map(ProxyError::to_string)
     }
@@ -186,7 +189,7 @@ impl ProxyHandle {
 struct Link {
     options: ProxyOptions,
     supervisor: Option<UnixStream>,
-    /// The state that the proxy should route by. It is `None` until this daemon is given one.
+    /// The desired state of the proxy. It is `None` until this daemon receives a state.
     wanted: Option<Arc<IngressState>>,
     report: watch::Sender<Option<ProxyError>>,
     retry_at: Option<Instant>,
@@ -230,8 +233,8 @@ impl Link {
 
     async fn reconcile(&mut self) -> Result<(), ProxyError> {
         let result = match self.wanted.clone() {
-            // Pending challenges keep the proxy running even without routes, because the access
-            // port's name is proved through it.
+            // Pending ACME challenges keep the proxy running even without routes, because the
+            // access port's host name is validated through the proxy.
             Some(state) if state.routes.is_empty() && state.challenges.is_empty() => {
                 self.end().await
             }
@@ -273,7 +276,7 @@ impl Link {
         shoal_spawn::spawn_blocking(dismiss).await.map_err(|_| ProxyError::Stopping)
     }
 
-    /// Puts a question to the proxy, if one runs.
+    /// Sends a query to the proxy, if one is running.
     async fn put<T: DeserializeOwned>(&mut self, kind: u8, question: &impl Serialize) -> Option<T> {
         self.connect().await.ok().filter(|is_running| *is_running)?;
         let request = Frame { kind, body: codec::encode(question).ok()? };
@@ -281,9 +284,9 @@ impl Link {
         codec::decode_within(REPLY_BYTES_MAX, &body).ok().map(|(answer, _)| answer)
     }
 
-    /// Only the current proxy is asked for its tasks. A proxy of 0.1.0, and one that finishes its
-    /// connections after an upgrade, say no more than that they are busy. A supervisor that does
-    /// not answer may have a busy proxy.
+    /// Only the current proxy is asked for its draining tasks. A proxy of version 0.1.0, or one
+    /// that is finishing its connections after an upgrade, reports only whether it is busy. If the
+    /// supervisor does not respond, its proxy may still be busy.
     async fn draining(&mut self) -> Option<BTreeSet<TaskId>> {
         if self.connect().await == Ok(false) || self.ask(&Frame::empty(BUSY)).await.ok()? == [0] {
             return Some(BTreeSet::new());
@@ -328,8 +331,9 @@ impl Link {
         Ok(self.supervisor.is_some())
     }
 
-    /// The socket is bound here, so it takes connections at once, and no second supervisor is
-    /// started beside a slow one.
+    /// Starts the supervisor. The daemon binds the supervisor's socket itself, so that the socket
+    /// accepts connections immediately and a slow start does not cause a second supervisor to be
+    /// started.
     fn spawn(&self) -> io::Result<()> {
         let ProxyOptions { exe, run_root, access_log, .. } = &self.options;
         let path = run_root.join(SOCKET);
@@ -339,8 +343,8 @@ impl Link {
         let control = std::os::unix::net::UnixListener::bind(&path)?;
         fs::set_permissions(&path, Permissions::from_mode(0o600))?;
         Command::new(exe)
-            // The name is fixed, because a program called `dockerd` runs the daemon whatever its
-            // arguments say.
+            // The program name is fixed, because a binary invoked as `dockerd` runs the daemon
+            // regardless of its arguments.
             .arg0("shoal")
             .args(["proxy-keeper", "--run-root"])
             .arg(run_root)
@@ -391,7 +395,8 @@ impl Link {
     }
 }
 
-/// A supervisor sends nothing unasked, so a read ends only with the connection.
+/// Waits until the connection to the supervisor closes. A supervisor sends nothing unsolicited, so
+/// a read returns only then.
 async fn closed(supervisor: Option<&mut UnixStream>) {
     match supervisor {
         Some(supervisor) => drop(supervisor.read(&mut [0]).await),

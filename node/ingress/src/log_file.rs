@@ -13,7 +13,8 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
     File::options().create(true).append(true).mode(0o600).open(path)
 }
 
-/// A pipe whose bytes go to `path`. At `bytes_max` that file replaces `path.1`.
+/// Returns a pipe whose output is appended to `path`. When the file reaches `bytes_max`, it is
+/// rotated to `path.1`.
 pub(crate) fn pipe_to(path: PathBuf, bytes_max: u64) -> io::Result<PipeWriter> {
     let (reader, writer) = io::pipe()?;
     std::thread::Builder::new().name("log".into()).spawn(move || copy(reader, &path, bytes_max))?;
@@ -27,11 +28,11 @@ fn copy(from: impl io::Read, path: &Path, bytes_max: u64) {
         chunk.clear();
         chunk.extend_from_slice(bytes);
         from.consume(chunk.len());
-        // A file ends with a whole line.
+        // Each log file must end with a complete line.
         if !chunk.ends_with(b"\n") {
             drop((&mut from).take(CHUNK_BYTES as u64).read_until(b'\n', &mut chunk));
         }
-        // A full disk loses lines, and must not stop requests.
+        // Lines are dropped if the disk is full, because logging must not block requests.
         drop(append(path, &chunk, bytes_max));
     }
 }

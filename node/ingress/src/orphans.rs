@@ -1,5 +1,5 @@
-//! Proxies whose supervisor has died. They keep serving until they are dismissed, and the next
-//! supervisor takes their listeners.
+//! Proxies whose supervisor has died. They keep serving until the next supervisor takes over their
+//! listeners and tells them to exit.
 
 use nix::errno::Errno;
 use nix::sys::socket::{getsockopt, sockopt};
@@ -16,8 +16,8 @@ pub(crate) struct Orphan {
     pidfd: OwnedFd,
 }
 
-/// The processes whose root is `root`. Only root may enter that directory, so each is a proxy.
-/// Blocks.
+/// Finds the processes whose root directory is `root`. Only the root user may enter that directory,
+/// so each such process is a proxy. Blocks.
 pub(crate) fn find(root: &Path) -> Vec<Orphan> {
     let id = |path: &Path| path.metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()));
     let (Some(root), Ok(processes)) = (id(root), fs::read_dir("/proc")) else { return Vec::new() };
@@ -33,8 +33,8 @@ pub(crate) fn find(root: &Path) -> Vec<Orphan> {
 }
 
 impl Orphan {
-    /// Copies of its listeners, in the order of the ports. They are its two highest descriptors, if
-    /// it still has them.
+    /// Returns duplicates of the orphan's listeners, in port order. The listeners are its two
+    /// highest descriptors, if it still has them.
     pub(crate) fn listeners(&self) -> Option<Vec<TcpListener>> {
         let files = fs::read_dir(format!("/proc/{}/fd", self.pid)).ok()?.flatten();
         let last: RawFd = files.filter_map(|file| file.file_name().to_str()?.parse().ok()).max()?;
@@ -47,8 +47,8 @@ impl Orphan {
         [last - 1, last].into_iter().zip(PROXY_PORTS).map(copy).collect()
     }
 
-    /// Makes it close its listeners, and exit after its requests. A proxy that still has a
-    /// supervisor ignores this.
+    /// Tells the orphan to close its listeners, and to exit once its requests have finished. A
+    /// proxy that still has a supervisor ignores this.
     pub(crate) fn dismiss(self) {
         let pidfd = self.pidfd.as_raw_fd();
         let no_info = std::ptr::null::<libc::siginfo_t>();

@@ -1,4 +1,4 @@
-//! The proxy's ports, and who else has them.
+//! Binds the proxy's ports, and finds out which process is using a port.
 
 use nix::sys::socket::{setsockopt, sockopt};
 use std::fs;
@@ -7,12 +7,12 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use tokio::net::TcpSocket;
 
-/// Connections wait here while a proxy restarts.
+/// The listen backlog, in which connections wait while a proxy restarts.
 const BACKLOG: u32 = 4096;
 /// `TCP_LISTEN`, as `/proc/net/tcp` shows it.
 const LISTENING: &str = "0A";
 
-/// Listens on all addresses of both families, or of IPv4 if the kernel has no other.
+/// Listens on all IPv4 and IPv6 addresses, or only on IPv4 if the kernel lacks IPv6.
 pub(crate) fn listen(port: u16) -> io::Result<TcpListener> {
     let (socket, addr) = match TcpSocket::new_v6() {
         Ok(socket) => {
@@ -39,7 +39,8 @@ pub(crate) fn listening_process(port: u16) -> Option<String> {
     })
 }
 
-/// The listening socket, as a link in `/proc/PID/fd` names it.
+/// Finds the socket that listens on `port`, and returns its name as it appears in the links in
+/// `/proc/PID/fd`.
 fn listener_in(table: &str, port: u16) -> Option<PathBuf> {
     let suffix = format!(":{port:04X}");
     table.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {

@@ -1,5 +1,5 @@
-//! The supervisor's children: the proxy that accepts connections, and earlier ones that finish
-//! theirs.
+//! The supervisor's child processes: the proxy that accepts connections, and earlier proxies that
+//! are draining their connections.
 
 use crate::frame::{BUSY, DONE, DRAIN, Frame};
 use futures_util::future::select_all;
@@ -16,11 +16,11 @@ use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// A proxy that is silent for this long is hung, not busy. It is killed, since it would route to
-/// tasks that are gone.
+/// A proxy that does not respond for this long is considered hung, not just busy. It is killed,
+/// since it would keep routing to tasks that are gone.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// A WebSocket keeps a replaced proxy for as long as it likes. Beyond this number, the oldest proxy
-/// is killed.
+/// Maximum number of draining proxies. Beyond this number, the oldest is killed, because a
+/// WebSocket can keep a replaced proxy running indefinitely.
 const DRAINING_MAX: usize = 4;
 
 /// What a proxy is started with.
@@ -32,7 +32,7 @@ pub(crate) struct Launch {
     pub(crate) listeners: Vec<TcpListener>,
 }
 
-/// The children. They are killed when this is dropped.
+/// The proxy child processes. They are killed when this is dropped.
 #[derive(Default)]
 pub(crate) struct Proxies {
     current: Option<Process>,
@@ -43,7 +43,7 @@ pub(crate) struct Proxies {
 struct Process {
     child: Child,
     control: UnixStream,
-    /// It stays open, because an upgrade replaces the file at its path.
+    /// The binary is kept open, because an upgrade replaces the file at its path.
     binary: Arc<File>,
 }
 
@@ -57,8 +57,8 @@ impl Proxies {
         self.current.is_some()
     }
 
-    /// Starts a proxy. The previous one accepts connections until the new one does, and stays if
-    /// that fails.
+    /// Starts a proxy. The previous proxy keeps accepting connections until the new one does, and
+    /// remains in service if the new one fails to start.
     pub(crate) async fn start(
         &mut self,
         launch: &Launch,
@@ -83,8 +83,8 @@ impl Proxies {
         }
     }
 
-    /// Sends the state to the draining proxies, whose open connections must follow changes of tasks
-    /// too. A proxy that does not take it is killed.
+    /// Sends the state to the draining proxies, because their open connections must also follow
+    /// task changes. A proxy that does not accept the state is killed.
     pub(crate) async fn tell_draining(&mut self, state: &Frame) {
         for process in &mut self.draining {
             let reply = process.ask(state).await;
@@ -95,8 +95,8 @@ impl Proxies {
         }
     }
 
-    /// Whether any proxy still has a request in a removed task. Any reply but a clear no counts as
-    /// busy. Every proxy is asked, which also kills those that hang.
+    /// Whether any proxy still has a request in flight to a removed task. Any reply but a clear no
+    /// counts as busy. Every proxy is queried, and as a side effect hung proxies are killed.
     pub(crate) async fn is_any_busy(&mut self) -> bool {
         let mut is_busy = false;
         for process in self.draining.iter_mut().chain(&mut self.current) {

@@ -1,5 +1,5 @@
-//! `shoal proxy`: gives up every privilege, and then serves its listeners by the states that the
-//! supervisor sends.
+//! `shoal proxy`: drops all privileges, and then serves its listeners according to the states that
+//! the supervisor sends.
 
 use crate::confine::{close_inherited, confine, set_apart};
 use crate::frame::{
@@ -28,7 +28,7 @@ const LOG_LINES_MAX: usize = 4096;
 /// Runs the proxy until it has been told to drain and the last connection has ended.
 ///
 /// # Errors
-/// When it can't be confined. It never serves without that.
+/// The sandbox can't be set up. The proxy never serves without its sandbox.
 ///
 /// # Safety
 /// The process must have one thread, and nothing in it may own a descriptor.
@@ -58,7 +58,7 @@ pub unsafe fn proxy_main(listeners: [RawFd; 2]) -> io::Result<()> {
         problems: Vec::new(),
         is_drained: watch::Sender::new(false),
     };
-    // This thread serves no request, so a large state delays none.
+    // This thread serves no requests, so applying a large state delays no request.
     let ended = runtime.block_on(async { server.run(UnixStream::from_std(control)?).await });
     runtime.shutdown_background();
     ended
@@ -125,7 +125,7 @@ impl Control {
             }
         }
         if self.is_accepting {
-            // The sites stay up with the last state until a daemon has started another supervisor.
+            // Keep serving with the last state until a daemon has started another supervisor.
             dismissal.recv().await;
         }
         self.listeners.clear();

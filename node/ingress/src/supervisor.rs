@@ -1,8 +1,8 @@
 //! `shoal proxy-keeper`: keeps a proxy running, with or without a daemon.
 //!
-//! The proxy supervisor keeps running across upgrades, so it parses nothing that may change, and
-//! treats a state as opaque bytes. It runs proxies from the binary of the daemon that has sent the
-//! last state.
+//! The proxy supervisor keeps running across upgrades, so it parses nothing whose format may
+//! change, and treats a state as opaque bytes. It starts proxies from the binary of the daemon that
+//! sent the last state.
 
 use crate::frame::{BUSY, DONE, DRAIN, Frame, LOG, PORT_TAKEN, ROOT, SOCKET, STATE, STOP_TIMEOUT};
 use crate::orphans::{self, Orphan};
@@ -25,15 +25,16 @@ use tokio::time::{Instant, interval, sleep_until, timeout};
 
 /// How often the supervisor checks whether its socket is still there.
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
-/// How often the supervisor asks its proxies something, to find one that hangs while no daemon
-/// asks.
+/// How often the supervisor pings its proxies, to detect a hung proxy even while no daemon sends
+/// requests.
 const PING_PERIOD: Duration = Duration::from_secs(5);
 /// The supervisor's `oom_score_adj`. The kernel should spare it, because it is small, and nothing
 /// restarts a proxy without it.
 const OOM_SCORE: &str = "-999";
 /// The least time between two starts after a crash.
 const RESTART_PERIOD: Duration = Duration::from_millis(500);
-/// How long a daemon may pause in the middle of a frame. It connects again afterwards.
+/// Timeout for a daemon that stalls in the middle of a frame. The daemon reconnects after such a
+/// timeout.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 const LOG_BYTES_MAX: u64 = 1 << 20;
 const ACCESS_LOG_BYTES_MAX: u64 = 50 << 20;
@@ -56,7 +57,7 @@ pub fn supervisor_main(args: SupervisorArgs) -> io::Result<()> {
     nix::sys::prctl::set_name(c"shoal")?;
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
-    // A core file would hold the keys of the sites.
+    // Disable core dumps, which would contain the sites' private keys.
     setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
     if let Err(err) = fs::write("/proc/self/oom_score_adj", OOM_SCORE) {
         tracing::debug!(%err, "failed to lower the OOM score");
@@ -84,7 +85,7 @@ pub fn supervisor_main(args: SupervisorArgs) -> io::Result<()> {
 struct Supervisor {
     socket: PathBuf,
     inode: u64,
-    /// The proxies of earlier supervisors, which serve until the first state is here.
+    /// The proxies of earlier supervisors, which keep serving until the first state arrives.
     orphans: Vec<Orphan>,
     upkeep: Upkeep,
     restart_at: Instant,
@@ -156,8 +157,8 @@ impl Supervisor {
                 self.close().await;
                 Frame::empty(DONE)
             }
-            // Other requests are passed on to the proxy, because a newer daemon and its proxy may
-            // know more kinds.
+            // Other requests are forwarded to the proxy, because a newer daemon and its proxy may
+            // support request kinds that this supervisor does not know.
             _ => self.upkeep.proxies.ask_current(&request).await,
         };
         let written = timeout(FRAME_TIMEOUT, reply.write(&mut daemon.stream)).await;
@@ -180,14 +181,14 @@ impl Supervisor {
             }
         }
         let reply = self.upkeep.apply(Setup { binary: binary.clone(), state: state.into() }).await;
-        // Orphaned proxies are dismissed even if no new proxy has started. From now on the daemon
-        // acknowledges states, which an orphan would not follow.
+        // Orphaned proxies are told to exit even if no new proxy has started. From now on the
+        // daemon acknowledges new states, and an orphan would not receive them.
         self.dismiss_orphans();
         reply
     }
 
-    /// Takes both ports or none. Those of a dead supervisor's proxy are taken over, so that no
-    /// connection is refused.
+    /// Binds both ports or neither. If a dead supervisor's proxy still has the listeners, they are
+    /// taken over, so that no connection is refused.
     fn listen(&mut self) -> Result<Vec<TcpListener>, (u16, io::Error)> {
         if let Some(listeners) = self.orphans.iter().find_map(Orphan::listeners) {
             return Ok(listeners);
@@ -213,7 +214,7 @@ impl Supervisor {
     }
 }
 
-/// Returns when a read would not wait. It takes no byte, so it can be cancelled.
+/// Waits until the daemon's connection is readable. Consumes no bytes, and so is safe to cancel.
 async fn has_request(daemon: Option<&Daemon>) {
     use nix::sys::socket::{MsgFlags, recv};
     use std::os::fd::AsRawFd as _;

@@ -1,5 +1,5 @@
-//! Chooses the binary and the state of the proxy: the newest that work, and otherwise the last that
-//! did.
+//! Chooses the proxy's binary and state: the newest ones if they work, and otherwise the last ones
+//! that worked.
 
 use crate::frame::{DONE, Frame, OUTDATED};
 use crate::proxies::{Launch, Proxies, is_same_file};
@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a binary that has failed is not tried again, as long as an earlier one works. Each
-/// attempt with a binary that hangs at its start delays a state.
+/// How long to wait before retrying a binary that has failed, provided that an earlier binary
+/// works. Each attempt with a binary that hangs at startup delays a state update.
 const UPGRADE_PAUSE: Duration = Duration::from_secs(300);
 
-/// What a proxy runs, and routes by.
+/// A proxy's binary and its routing state.
 #[derive(Clone)]
 pub(crate) struct Setup {
     pub(crate) binary: Arc<File>,
@@ -24,10 +24,10 @@ pub(crate) struct Upkeep {
     pub(crate) launch: Launch,
     pub(crate) proxies: Proxies,
     wanted: Option<Setup>,
-    /// The last setup that a proxy has taken.
+    /// The last setup that a proxy accepted.
     good: Option<Setup>,
-    /// No proxy has taken the wanted state. The next one is tried on a new process, because it may
-    /// be fatal too.
+    /// Whether no proxy has accepted the wanted state. If so, the next state is tried on a new
+    /// process, because it may crash the proxy too.
     is_behind: bool,
     failed_start: Option<FailedStart>,
 }
@@ -38,12 +38,12 @@ struct FailedStart {
     reason: String,
 }
 
-/// Why no proxy serves a state.
+/// Why a state could not be applied to any proxy.
 #[derive(Debug, thiserror::Error)]
 enum RunError {
     #[error("failed to start the proxy: {0}")]
     Start(io::Error),
-    /// The running proxy has not taken the state.
+    /// The running proxy did not accept the state.
     #[error("{reason}")]
     Refused { reason: String },
 }
@@ -54,7 +54,7 @@ impl Upkeep {
         Self { launch, proxies, wanted: None, good: None, is_behind: false, failed_start: None }
     }
 
-    /// Whether a proxy has run, and none does now.
+    /// Whether a proxy ran earlier, but none is running now.
     pub(crate) fn is_down(&self) -> bool {
         self.good.is_some() && !self.proxies.has_current()
     }
@@ -113,7 +113,8 @@ impl Upkeep {
         }
     }
 
-    /// Gives the state to the current proxy if that is of this binary, and otherwise starts one.
+    /// Sends the state to the current proxy if it runs the setup's binary, and otherwise starts a
+    /// new proxy.
     async fn run(&mut self, setup: Setup) -> Result<(), RunError> {
         if self.is_behind || !self.proxies.runs(&setup.binary) {
             return self.start(setup).await.map_err(RunError::Start);

@@ -1,9 +1,10 @@
 //! The proxy without a cluster, for its tests and its benchmark.
 //!
-//! It prints its ports for HTTP and HTTPS on loopback. It then reads states from its input, each
-//! after its length, and prints `served` when one is in force. It ends with its input.
-//! `timeout-ms=N` sets the limits on silence, `unacknowledged-ms=N` that for a dead machine,
-//! `continuation-ms=N` that for `100 Continue`, and `places=N` those on connections and requests.
+//! It prints its HTTP and HTTPS ports on loopback. It then reads length-prefixed states from
+//! standard input, prints `served` after applying each one, and exits at the end of the input.
+//! `timeout-ms=N` sets the inactivity timeouts, `unacknowledged-ms=N` the timeout for a dead
+//! machine, `continuation-ms=N` the timeout for `100 Continue`, and `places=N` the limits on
+//! connections and requests.
 
 use anyhow::{Result, bail};
 use shoal_proxy::{Limits, Proxy, Scheme};

@@ -15,7 +15,8 @@ pub(crate) struct Line {
     pub(crate) client: IpAddr,
     method: String,
     host: String,
-    /// Without the query, which often holds tokens. Empty if the route hides its paths.
+    /// The request path without the query, which often contains tokens. Empty if the route hides
+    /// its paths.
     pub(crate) path: String,
     protocol: String,
     /// 499, as in nginx, if the client left before the answer.
@@ -28,8 +29,8 @@ pub(crate) struct Line {
     pub(crate) request_id: Option<RequestId>,
 }
 
-/// Writes its line when it is dropped. A request never waits for the log: a line that finds it full
-/// is lost.
+/// An access log entry, which is written on drop. A request never waits for the log: if the log's
+/// queue is full, the line is dropped.
 pub(crate) struct Entry {
     pub(crate) line: Line,
     started: Instant,

@@ -1,4 +1,4 @@
-//! What goes on in one client's connection, from which follows for how long it may be silent.
+//! Tracks the activity on one client connection, which determines its inactivity timeout.
 
 use crate::limits::Limits;
 use std::sync::Arc;
@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How many more requests a client may cancel than it lets be answered. A browser that leaves a
-/// page cancels all its streams at once.
+/// By how much a client's cancelled requests may outnumber its answered ones. A browser that leaves
+/// a page cancels all its streams at once.
 const CANCELLATIONS: u64 = 500;
 /// How many refused HTTP/2 uploads of a connection are read and discarded at a time. They don't
 /// count as open requests.
@@ -26,8 +26,8 @@ pub(crate) struct Activity {
     has_unread_body: AtomicBool,
     /// The connection has left HTTP for another protocol.
     is_tunnel: AtomicBool,
-    /// The latest answer has neither a length nor chunks, so only the end of the connection tells
-    /// where it ends.
+    /// Whether the latest response has neither a length nor chunked encoding, so that only closing
+    /// the connection marks its end.
     answer_ends_by_closing: AtomicBool,
 }
 
@@ -56,8 +56,8 @@ impl Activity {
         self.has_unread_body.load(Relaxed)
     }
 
-    /// Whether the rest of one more upload may be read. If so, [`Self::end_discarding`] must
-    /// follow.
+    /// Whether the rest of one more refused upload may be read and discarded. If so, the caller
+    /// must call [`Self::end_discarding`] afterwards.
     pub(crate) fn begin_discarding(&self) -> bool {
         let is_allowed = self.discarding.fetch_add(1, Relaxed) < DISCARDING_MAX;
         if !is_allowed {
@@ -82,8 +82,8 @@ impl Activity {
         self.answer_ends_by_closing.load(Relaxed)
     }
 
-    /// The number of requests so far, if the next bytes of HTTP/1 can only belong to the head of
-    /// another.
+    /// Returns the number of requests so far, if the HTTP/1 connection is between requests, so that
+    /// the next bytes must start a request head.
     pub(crate) fn awaits_head(&self) -> Option<u64> {
         let is_between = self.is_idle() && !self.has_unread_body() && !self.is_tunnel.load(Relaxed);
         is_between.then(|| self.begun.load(Relaxed))
@@ -101,7 +101,7 @@ impl Activity {
         self.open.load(Relaxed) == 0
     }
 
-    /// When the connection has been silent for too long, unless something moves.
+    /// Returns the time at which the connection times out unless there is new activity.
     pub(crate) fn deadline(&self, limits: &Limits, idle: Duration) -> Instant {
         let silence_max = if self.begun.load(Relaxed) == 0 {
             limits.handshake
@@ -115,8 +115,8 @@ impl Activity {
         self.last_move() + silence_max
     }
 
-    /// Whether the client starts requests only to cancel them, which costs it nothing and the
-    /// backends much.
+    /// Whether the client starts requests only to cancel them, which is cheap for the client and
+    /// expensive for the backends.
     pub(crate) fn is_abusive(&self) -> bool {
         self.cancelled.load(Relaxed) > CANCELLATIONS + self.begun.load(Relaxed) / 2
     }
@@ -138,7 +138,8 @@ pub(crate) struct Open {
 }
 
 impl Open {
-    /// A part of the response is there, and the client has to take it.
+    /// Records that a part of the response is ready, so that the request is waiting for the client
+    /// to read it.
     pub(crate) fn delivered(&mut self) {
         self.is_answered = true;
         self.activity.moved();
@@ -147,7 +148,8 @@ impl Open {
         }
     }
 
-    /// The client is ready for more than the backend has sent.
+    /// Records that the client is ready for more data, so that the request is waiting for the
+    /// backend.
     pub(crate) fn starved(&mut self) {
         if !std::mem::replace(&mut self.is_waiting, true) {
             self.activity.waiting.fetch_add(1, Relaxed);

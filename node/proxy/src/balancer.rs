@@ -1,17 +1,17 @@
-//! Tells a load balancer from a person who tries the path for load balancers: a load balancer keeps
-//! asking. Pure.
+//! Distinguishes a load balancer from a person who tries out the health check path: only a load
+//! balancer keeps checking. Does no I/O.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Checks that follow each other more closely count as one round, since a load balancer may check
+/// Checks that are closer together than this count as one round, since a load balancer may check
 /// from several machines.
 const ROUND: Duration = Duration::from_millis(900);
 const ROUNDS_MIN: u32 = 3;
 /// The longest pause that is expected between two checks of a load balancer.
 const PAUSE_MAX: Duration = Duration::from_secs(150);
 
-/// The checks that have come without a long pause between them.
+/// The current series of health checks, that is, those received without a long pause between them.
 #[derive(Default)]
 pub(crate) struct Balancer(Option<Series>);
 
@@ -41,8 +41,9 @@ impl Balancer {
 }
 
 impl Series {
-    /// Whether the series of checks still goes on at `now`. A pause longer than `PAUSE_MAX` ends
-    /// it. After `ROUNDS_MIN` rounds, so does one longer than the whole series so far.
+    /// Whether the series of checks is still ongoing at `now`. A pause longer than `PAUSE_MAX` ends
+    /// the series. After `ROUNDS_MIN` rounds, a pause longer than the whole series so far also ends
+    /// it.
     fn lasts(&self, now: Instant) -> bool {
         let length = self.last_round_at.saturating_duration_since(self.began_at);
         let pause_max = if self.rounds < ROUNDS_MIN { PAUSE_MAX } else { length.min(PAUSE_MAX) };

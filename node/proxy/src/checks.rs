@@ -1,9 +1,10 @@
 //! Finds the routes that have no responding task, even while there is no traffic. The result does
 //! not affect how requests are routed.
 //!
-//! A program that serves clients is not checked at all. An idle one gets a connection without a
-//! request, which leaves no line in its log: a server that is alive closes it, and one that hangs
-//! does not. Only if that fails, or if the requests of clients get no answer, a [probe] follows.
+//! A task that is serving clients is not checked at all. An idle task is checked by opening a
+//! connection without sending a request, which leaves no line in its log: a live server closes that
+//! connection, and a hung one does not. A [probe] is sent only if that check fails, or if client
+//! requests get no response.
 
 use crate::exchange::is_local;
 use crate::probe::{self, Failure};
@@ -23,13 +24,14 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The time between two looks at all routes.
+/// The interval between two passes over all routes.
 const PERIOD: Duration = Duration::from_secs(2);
-/// A sign of life of one task spares its service any check for this long.
+/// After any task of a service has shown that it is alive, the service is not checked for this
+/// long.
 const TRUSTED_FOR: Duration = Duration::from_secs(10);
-/// The time for a connection, and then for the program to close it.
+/// Timeout for connecting, and then for the task to close the connection.
 const REACTION_TIMEOUT: Duration = Duration::from_secs(3);
-/// The requests of clients may go unanswered for this long before the proxy sends one of its own.
+/// How long client requests may go unanswered before the proxy sends a probe.
 const PATIENCE: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The next task is checked too if the one before has not answered within this time.
@@ -53,7 +55,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-/// The services and ports at which every task has failed its last check.
+/// Returns the services and ports for which every task failed its last check.
 pub(crate) fn outages(table: &Table) -> Vec<Outage> {
     let outage = |((service_id, port), route): ((ServiceId, u16), &Arc<Route>)| {
         let all = Vec::from_iter(route.service.tasks().iter().map(|task| task.vitals.at(port)));
@@ -108,7 +110,7 @@ async fn check_service(route: Arc<Route>) {
     while matches!(checks.join_next().await, Some(Ok(false) | Err(_))) {}
 }
 
-/// Notes the result in the task, and returns whether it is alive.
+/// Checks a task, records the result in it, and returns whether the task is alive.
 async fn check_task(task: Arc<Task>, route: Arc<Route>) -> bool {
     let began = Instant::now();
     let port = route.source.port;
@@ -131,8 +133,9 @@ async fn is_alive(task: &Task, route: &Route) -> io::Result<bool> {
     if unanswered_since.is_none_or(|since| since.elapsed() < PATIENCE) {
         let stream = timeout(REACTION_TIMEOUT, TcpStream::connect(task.socket(port))).await??;
         let has_reacted = match &route.options.task_tls {
-            // The TLS handshake must succeed. A server would log a connection that ends before it,
-            // and a server that fails it serves nobody.
+            // The TLS handshake is completed, and must succeed. A server would log a connection
+            // that closes before the handshake, and a server that fails the handshake can't serve
+            // any client.
             Some(tls) => {
                 matches!(reaction(tls.secure(stream, probe::is_http2(route))).await, Some(Ok(_)))
             }
@@ -156,7 +159,8 @@ async fn is_alive(task: &Task, route: &Route) -> io::Result<bool> {
     }
 }
 
-/// `None` unless the program closes a connection that has nothing to say, or says something itself.
+/// Tests the task with a connection that carries no request. Returns `None` unless the task closes
+/// the connection or sends something.
 async fn reaction(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> Option<io::Result<usize>> {
     let closing = async {
         stream.shutdown().await?;

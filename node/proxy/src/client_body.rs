@@ -1,4 +1,4 @@
-//! The body of a client's request, which takes care of its own rest if nobody reads it.
+//! The body of a client's request. If it is dropped unread, it discards the rest of the upload.
 
 use crate::activity::Activity;
 use bytes::Bytes;
@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// For how long the rest of an upload of HTTP/2 is read. The client has long had the response by
-/// then.
+/// How long the rest of an HTTP/2 upload is read and discarded. The client has received the
+/// response long before this time is up.
 const DISCARD: Duration = Duration::from_secs(5);
 
-/// hyper resets a stream of HTTP/2 whose body is dropped, right behind the response. That is
-/// allowed, but curl and others then report an error in place of the status. So the reset is put
-/// off, and most clients stop on their own.
+/// If the body of an HTTP/2 request is dropped, hyper resets the stream right after the response.
+/// That is allowed, but curl and other clients then report an error instead of the status. So the
+/// reset is delayed, and most clients stop uploading in the meantime.
 pub(crate) struct ClientBody {
-    /// It is taken only by `drop`.
+    /// Always `Some`, until `drop` takes it.
     body: Option<Incoming>,
     /// The activity of the client's connection, if that speaks HTTP/2 and the request has a body.
     activity: Option<Arc<Activity>>,

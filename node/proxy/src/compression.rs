@@ -1,7 +1,7 @@
-//! Compresses responses as they flow.
+//! Compresses responses while they are streamed.
 //!
-//! *Invariant:* whenever the task pauses, the client gets all that the task has sent. Nothing waits
-//! in an encoder.
+//! *Invariant:* whenever the task pauses, the encoder is flushed, so the client gets all that the
+//! task has sent.
 
 use crate::headers::{self, has_item, items, text};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use std::io::{self, Write};
 use std::task::{Context, Poll};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// A response compresses so much, and then lets the other requests of its thread go on.
+/// After compressing this many bytes, a response yields to the other requests on its thread.
 const TURN_BYTES: usize = 32 * 1024;
 const GZIP_LEVEL: u32 = 4;
 const ZSTD_LEVEL: i32 = 1;
@@ -51,7 +51,7 @@ type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
 #[derive(Clone, Copy)]
 pub(crate) struct Acceptance {
     encoding: Option<Encoding>,
-    /// The client asks whether a copy with a weak tag is still good.
+    /// Whether the client is revalidating a cached copy that has a weak `ETag`.
     has_weak_tag: bool,
 }
 
@@ -106,7 +106,7 @@ impl Acceptance {
     }
 }
 
-/// How much the client likes the encoding, from 0 to 1,000 (RFC 9110, section 12.5.3).
+/// Returns the client's quality value for the encoding, from 0 to 1,000 (RFC 9110, section 12.5.3).
 fn weight(request: &HeaderMap, encoding: Encoding) -> u16 {
     let of = |wanted: &str| {
         items(request, header::ACCEPT_ENCODING).find_map(|item| {
@@ -136,8 +136,8 @@ fn is_compressible(rules: &Compression, response: &HeaderMap) -> bool {
         && !headers::is_endless(response)
 }
 
-/// Makes the response's `ETag` weak. A strong one promises the same bytes, and a client would
-/// resume a download with parts of another encoding.
+/// Makes the response's `ETag` weak. A strong `ETag` promises identical bytes, so a client might
+/// resume a download with parts in a different encoding.
 fn weaken_tag(response: &mut HeaderMap) {
     let tag = response.get(header::ETAG).map(|tag| String::from_utf8_lossy(tag.as_bytes()));
     if let Some(weak) = tag.filter(|tag| !tag.starts_with("W/")).map(|tag| format!("W/{tag}")) {
@@ -151,7 +151,7 @@ pub(crate) struct Encoder {
     /// `None` after the end of the data.
     codec: Option<Codec>,
     input: Bytes,
-    /// The codec may hold back some of what it was given.
+    /// Whether the codec may still have buffered input.
     needs_flush: bool,
     turn_bytes: usize,
     trailers: Option<Frame<Bytes>>,
@@ -174,7 +174,8 @@ impl Encoder {
             };
             if self.turn_bytes >= TURN_BYTES {
                 self.turn_bytes = 0;
-                // The first poll has tokio wake us after it has looked at all sockets.
+                // Polling `yield_now` once makes tokio wake this task after it has polled all
+                // sockets.
                 let _pending = std::pin::pin!(tokio::task::yield_now()).poll(context);
                 return Poll::Pending;
             }

@@ -1,8 +1,8 @@
 //! Tells browsers which pages of other origins may use a route (the Fetch standard, section 3.3).
 //! Pure.
 //!
-//! *Invariant:* the origin `*` is never answered with the asker's own, so it never lets a page send
-//! credentials.
+//! *Invariant:* if the allowed origin is `*`, the requester's own origin is never echoed, so `*`
+//! never lets a page send credentials.
 
 use crate::headers::{self, text};
 use crate::reply::Content;
@@ -13,7 +13,8 @@ use regex::{Regex, RegexBuilder};
 use shoal_model::route::RegexRedirect;
 use shoal_model::route::options::{Cors, Stage};
 
-/// A host has at most 253 bytes, so no longer origin is compared with an expression.
+/// Longer origins are not matched against a regular expression, since a host name has at most 253
+/// bytes.
 const ORIGIN_BYTES_MAX: usize = 512;
 
 /// The rules of one route.
@@ -41,8 +42,8 @@ impl CorsRules {
         })
     }
 
-    /// The answer to a preflight, if the request is one and this is its stage. [`Self::mark`]
-    /// completes it.
+    /// Returns the response to a preflight request, if the request is one and the rules apply at
+    /// this `stage`. [`Self::mark`] completes the response.
     pub(crate) fn preflight(&self, stage: Stage, head: &Parts) -> Option<Response<Content>> {
         let is_due = stage == self.source.stage && head.method == Method::OPTIONS;
         head.headers.get(header::ORIGIN).filter(|_| is_due)?;
@@ -83,7 +84,8 @@ impl CorsRules {
             response.remove(header::ACCESS_CONTROL_ALLOW_ORIGIN);
             response.remove(header::ACCESS_CONTROL_ALLOW_CREDENTIALS);
         }
-        // A cache must not give one origin's answer to another, nor the answer for no origin.
+        // A cache must not serve a response for one origin, or for a request without an origin, to
+        // a different origin.
         if source.origins != ["*"] {
             headers::vary(response, "Origin");
         }

@@ -1,4 +1,4 @@
-//! Notes how far a request has come and what it has met, in case that it fails.
+//! Records a request's progress and the errors that it ran into, for use if the request fails.
 
 use crate::task::Task;
 use crate::upload::Progress;
@@ -7,20 +7,21 @@ use shoal_model::route::failed_requests::Cause;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// The notes of one request. They outlive its future, which is dropped if the client leaves.
+/// What has been recorded for one request. This outlives the request's future, which is dropped if
+/// the client disconnects.
 #[derive(Default)]
 pub(crate) struct Course(Mutex<Notes>);
 
 #[derive(Default)]
 pub(crate) struct Notes {
-    /// The request has passed the route's guards.
+    /// Whether the request has passed the route's access control.
     pub(crate) is_admitted: bool,
     pub(crate) upload: Option<Arc<Progress>>,
-    /// The task that is being asked, or that has answered.
+    /// The task to which the request is being sent, or that has responded.
     pub(crate) task: Option<Arc<Task>>,
-    /// When the request last found no task that took it.
+    /// The last time at which the request was waiting because no task accepted it.
     pub(crate) held_until: Option<Instant>,
-    /// The failed attempt that explains most.
+    /// The failed attempt that best explains the failure.
     pub(crate) fault: Option<(Cause, Arc<Task>)>,
 }
 
@@ -37,13 +38,13 @@ impl Course {
         self.0.lock().task = Some(Arc::clone(task));
     }
 
-    /// The request has waited for a task until now.
+    /// Records that the request has been waiting for a task until now.
     pub(crate) fn was_held(&self) {
         self.0.lock().held_until = Some(Instant::now());
     }
 
-    /// The present attempt has failed. A task that dies of a request refuses the next attempts, so
-    /// a failure to connect replaces no earlier fault.
+    /// Records that the current attempt failed. A connection failure does not overwrite an earlier
+    /// cause, because a task that a request has crashed refuses the following attempts.
     pub(crate) fn failed(&self, cause: Cause) {
         let mut notes = self.0.lock();
         let Some(task) = notes.task.take() else { return };

@@ -1,9 +1,9 @@
 //! Ends the connections to tasks whose machine has died.
 //!
-//! The kernel can't do that in time for an upload or a stream, because its timeout does not tell a
-//! dead machine from a program that is slow to read. So a connection is cut only if two things
-//! agree: the node is [silent](Silence), and its kernel does not answer a new connection to the
-//! task either.
+//! The kernel can't do that quickly enough for an upload or a stream, because its timeout does not
+//! distinguish a dead machine from a program that reads slowly. So a connection is aborted only if
+//! two conditions hold: the node is [silent](Silence), that is, unreachable, and its kernel does
+//! not respond to a new connection to the task either.
 
 use crate::exchange::is_unreachable;
 use crate::limits::Limits;
@@ -18,18 +18,18 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-/// The pause between two attempts to connect to a task on a silent node.
+/// The pause between two attempts to connect to a task on an unreachable node.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The checks of the tasks on silent nodes.
+/// The checks of the tasks on unreachable nodes.
 #[derive(Default)]
 pub(crate) struct Checks {
-    /// The tasks that states have removed, while they have connections.
+    /// The tasks that were removed from the state but still have connections.
     removed: Vec<Arc<Task>>,
     running: Vec<Check>,
 }
 
-/// Stops when it is dropped.
+/// A running check, which stops when this is dropped.
 struct Check {
     task: Weak<Task>,
     silence: Silence,
@@ -43,7 +43,7 @@ impl Drop for Check {
 }
 
 impl Checks {
-    /// Notes tasks that get no more requests.
+    /// Starts to track tasks that were removed and get no new requests.
     pub(crate) fn remember(&mut self, removed: &[Arc<Task>]) {
         self.removed.extend_from_slice(removed);
         // A task with active requests is kept even without connections, because a request may still
@@ -54,7 +54,7 @@ impl Checks {
     /// Checks exactly the tasks on `silent_nodes`, among the `present` ones and the removed ones.
     ///
     /// # Panics
-    /// Outside of a runtime, if there is such a task.
+    /// If called outside of a runtime while there is such a task.
     pub(crate) fn follow(
         &mut self,
         silent_nodes: &BTreeMap<NodeId, Silence>,
@@ -88,7 +88,8 @@ impl Checks {
     }
 }
 
-/// Cuts the task's connections whenever its machine answers no new one within `patience`.
+/// Aborts the task's connections whenever its machine does not respond to a new connection within
+/// `patience`.
 async fn cut_when_dead(task: Weak<Task>, patience: Duration) {
     while let Some(connections) = task.upgrade().map(|task| task.connections()) {
         if let Some(first) = connections.first()

@@ -1,7 +1,7 @@
-//! Decides whether a page was served, once its body has come.
+//! Decides whether a page was served successfully, once its body has arrived.
 //!
-//! A program may send its status at once, and then hang on a lock or a database. The client has no
-//! page then, and neither the route nor the version may count one.
+//! A program may send its status immediately, and then hang on a lock or a database. The client
+//! then has no page, so the request must not count as a success for the route or the version.
 
 use crate::link::BUFFER_BYTES;
 use crate::meter::Attempt;
@@ -14,12 +14,14 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A task that still sends this long after its status is streaming the page, and does not hang.
+/// A task that is still sending data this long after its status is considered to be streaming the
+/// page, and not hung.
 const STREAMS_AFTER: Duration = Duration::from_millis(400);
 
-/// A successful answer whose body is on its way from the task.
+/// A successful response whose body is still being received from the task.
 pub(crate) struct Delivery {
-    /// The visit and the attempt that are still to be counted. It is `None` once they are.
+    /// The visit and the attempt that are still to be counted, or `None` once they have been
+    /// counted.
     uncounted: Option<(Visit, Attempt)>,
     status: StatusCode,
     status_at: Instant,
@@ -40,11 +42,11 @@ impl Delivery {
         }
     }
 
-    /// Notes what the task's body has given. `is_whole`: no more is to come.
+    /// Records the result of polling the task's body. `is_whole` means that the body is complete.
     ///
-    /// A large body counts after its first part. It is a download, whose speed depends on the
-    /// client. A streamed page counts as soon as it is seen to be one, since the user is reading it
-    /// meanwhile.
+    /// A large body is counted after its first part, because it is a download whose speed depends
+    /// on the client. A streamed page is counted as soon as it is recognized as streamed, since the
+    /// user is already reading it.
     pub(crate) fn note(&mut self, polled: &Poll<Option<io::Result<Frame<Bytes>>>>, is_whole: bool) {
         let Some((visit, _)) = &mut self.uncounted else { return };
         self.awaits_task = polled.is_pending();
@@ -74,8 +76,8 @@ impl Delivery {
 }
 
 impl Drop for Delivery {
-    /// A client that leaves while it waits for the task has had no answer. Any other is no fault of
-    /// the task.
+    /// If the client disconnects while it is waiting for the task, the request stays unanswered.
+    /// Any other disconnect is not the task's fault, so the response is counted.
     fn drop(&mut self) {
         if !self.awaits_task {
             self.count(self.status);

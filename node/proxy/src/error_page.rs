@@ -1,7 +1,8 @@
-//! Gives a failed response the body of a page: a config, or the answer of another service.
+//! Replaces the body of a failed response with an error page, which comes from a config or from
+//! another service.
 //!
-//! The response has been counted before, so a page hides no failure from the leader. If there is no
-//! page, the response stays as it is.
+//! The response is counted before its body is replaced, so an error page hides no failure from the
+//! leader. If there is no page, the response is unchanged.
 
 use crate::exchange::Exchange;
 use crate::headers::{self, Client, is_in};
@@ -20,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// For how long a failed response waits for the head of its page.
+/// Timeout for the response head of an error page.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The headers of a failed response that are kept when its body is replaced. They say what the
@@ -36,8 +37,8 @@ const KEPT_HEADERS: [&str; 8] = [
     "www-authenticate",
 ];
 
-/// All that the service of the pages learns of a request. It gets no credentials, and nothing that
-/// a login would set.
+/// The only request headers that are passed to the error page service. It gets no credentials, and
+/// no header that authentication would set.
 const PASSED_HEADERS: [&str; 12] = [
     "accept",
     "accept-encoding",
@@ -64,7 +65,7 @@ pub(crate) struct Pages {
     shows_stopped_page: bool,
 }
 
-/// What is kept of a request, in case that it fails.
+/// The parts of a request that are saved in case it fails.
 pub(crate) struct PageRequest {
     method: Method,
     uri: Uri,
@@ -73,7 +74,7 @@ pub(crate) struct PageRequest {
 }
 
 impl Pages {
-    /// `service` is the one that the route asks for its pages.
+    /// `service` is the service that serves the route's error pages.
     pub(crate) fn new(route: &ProxyRoute, service: Option<Arc<Service>>) -> Option<Self> {
         Some(Self {
             rules: route.options.error_pages.clone()?,
@@ -84,7 +85,8 @@ impl Pages {
         })
     }
 
-    /// `None` if the request gets no page in any case.
+    /// Saves what is needed to fetch an error page. Returns `None` if this request can never get
+    /// one.
     pub(crate) fn note<B>(&self, request: &Request<B>, client: Client) -> Option<Box<PageRequest>> {
         let service = self.rules.service();
         let is_stranger = service.is_some_and(|service| service.skips_strangers)
@@ -104,11 +106,11 @@ impl Pages {
         }))
     }
 
-    /// Whether a response gets the page. `is_admitted` says that its request has passed the route's
-    /// logins.
+    /// Whether a response gets the error page. `is_admitted` means that its request has passed the
+    /// route's authentication.
     pub(crate) fn cover(&self, status: StatusCode, is_admitted: bool) -> bool {
-        // A 429 before the login gets no page from a service, or a rate-limited client could keep
-        // that service busy instead.
+        // A 429 before authentication gets no error page from a service. Otherwise a rate-limited
+        // client could overload that service instead.
         let is_limited = status == StatusCode::TOO_MANY_REQUESTS;
         let service = self.rules.service();
         let needs_login =
@@ -181,7 +183,7 @@ impl Pages {
 }
 
 impl PageRequest {
-    /// The whole URL, as the value of a query's parameter.
+    /// Returns the whole URL, escaped for use as a query parameter value.
     fn escaped_url(&self) -> String {
         let scheme = if self.is_secure { "https" } else { "http" };
         let host = self.headers.get(header::HOST).and_then(|host| host.to_str().ok());
@@ -197,7 +199,7 @@ impl PageRequest {
     }
 }
 
-/// Copies those of the headers that `to` lacks, and all cookies.
+/// Copies the named headers that `to` lacks, and all cookies.
 fn copy(names: &[&'static str], from: &HeaderMap, to: &mut HeaderMap) {
     for &name in names {
         if name == "set-cookie" || !to.contains_key(name) {

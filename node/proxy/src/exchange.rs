@@ -1,5 +1,5 @@
-//! Gets one request to some task of a service: choosing, holding, and repeating what is safe to
-//! repeat.
+//! Delivers one request to a task of a service: chooses the task, waits while none is available,
+//! and retries where that is safe.
 
 use crate::headers::is_page;
 use crate::limits::Limits;
@@ -22,32 +22,34 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How often a request is sent at most. The request itself may be what makes the tasks crash.
+/// Maximum number of times that a request is sent, because the request itself may be what crashes
+/// the tasks.
 const SENDINGS_MAX: u32 = 3;
 /// The pause between two rounds of attempts to reach the service's tasks.
 const PAUSE: Duration = Duration::from_millis(250);
-/// A machine that does not acknowledge a request for so long is taken for dead, if the request can
-/// be repeated.
+/// For a retryable request, a machine that does not acknowledge it within this time is considered
+/// dead.
 const HASTE: Duration = Duration::from_secs(3);
 const AVOID_REFUSING: Duration = Duration::from_secs(1);
 /// How long a task is avoided after its connection has timed out. Each new attempt delays some
 /// requests, so this is about as long as the managers need to notice a dead node.
 const AVOID_SILENT: Duration = Duration::from_secs(15);
-/// How long a 404 is held back while the other version is asked, which may hang.
+/// How long a 404 is withheld while the request is retried on the other version, which may hang.
 const OTHER_VERSION_WAIT: Duration = Duration::from_secs(5);
 
-/// What a task has answered, before that is counted for its version.
+/// A task's response, before it is counted for the task's version.
 struct Answer {
     response: Response<Incoming>,
     lease: Lease,
     attempt: Attempt,
-    /// A copy of the request, if that may be sent again.
+    /// A copy of the request, if it may be retried.
     spare: Option<Box<Request<Upload>>>,
 }
 
 pub(crate) struct Exchange<'a> {
     pub(crate) target: Target,
-    /// Where the request's route leads by now. It is asked only when no task is left to try.
+    /// Returns the current target of the request's route. It is called only when no task is left to
+    /// try.
     pub(crate) present_target: &'a (dyn Fn() -> Option<Target> + Sync),
     pub(crate) is_http2: bool,
     pub(crate) tls: Option<&'a TaskTls>,
@@ -65,7 +67,8 @@ pub(crate) struct Exchange<'a> {
 }
 
 impl Exchange<'_> {
-    /// The lease must be kept, and its link driven, for as long as the response's body is read.
+    /// The caller must keep the lease, and drive its link, for as long as the response's body is
+    /// read.
     pub(crate) async fn run(
         mut self,
         request: Box<Request<Upload>>,
@@ -89,8 +92,9 @@ impl Exchange<'_> {
         Ok((response, lease))
     }
 
-    /// Asks for what the task `lacking` has not found, since a page of one version names files that
-    /// only this version has. `None` unless the other version serves it.
+    /// Retries a request on the other version after the task `lacking` returned 404, since a page
+    /// of one version references files that only that version has. Returns `None` unless the other
+    /// version serves the request.
     async fn ask_other_version(
         &mut self,
         request: Box<Request<Upload>>,
@@ -184,7 +188,7 @@ impl Exchange<'_> {
             }
             spare =
                 error.take_message().filter(|_| sendings < SENDINGS_MAX).map(Box::new).or(spare);
-            // A task may close an idle connection at any time, which is no fault.
+            // A task may close an idle connection at any time, so that does not count as a failure.
             if spare.is_none() || is_silent || !is_reused {
                 attempt.end(true);
                 lease.task.count(true);
@@ -194,8 +198,9 @@ impl Exchange<'_> {
         }
     }
 
-    /// Counts an answer, and keeps requests away for a moment from a task that is still starting.
-    /// Returns whether that is so, and another task can answer instead.
+    /// Counts a response. If it shows that the task is still starting, the task is avoided for a
+    /// moment. Returns `true` if the task is starting and another task can handle the request
+    /// instead.
     fn note_answer(&self, task: &Task, status: StatusCode) -> bool {
         let port = self.target.port;
         task.count(status.is_server_error());
@@ -207,8 +212,8 @@ impl Exchange<'_> {
         self.target.service.tasks().iter().any(|other| !other.is_avoided(port))
     }
 
-    /// Finds a connection to a task, and says whether it has been used before. Waits while there is
-    /// none.
+    /// Returns a connection to a task, and whether it is a reused one. Waits while no task can be
+    /// reached.
     async fn reach(
         &mut self,
         tried: &mut Vec<Arc<Task>>,
@@ -271,7 +276,8 @@ impl Exchange<'_> {
                 Ok(Err(error)) => self.note_unconnected(&lease.task, Some(&error)),
                 Err(_) => self.note_unconnected(&lease.task, None),
             }
-            // A request that is held tries again and again, and must not count each time.
+            // A request that is waiting for a task retries many times, and must not be counted as a
+            // failure each time.
             if !was_avoided && lease.task.is_avoided(kind.port) {
                 lease.attempt(self.origin).end(true);
             }
@@ -279,7 +285,8 @@ impl Exchange<'_> {
         }
     }
 
-    /// Keeps requests away from a task that took no connection. Without an `error`, it was silent.
+    /// Temporarily avoids a task that did not accept a connection. Without an `error`, the attempt
+    /// timed out.
     fn note_unconnected(&self, task: &Task, error: Option<&io::Error>) {
         let (cause, pause) = match error {
             Some(error) if is_local(error) => return self.note_fault(Cause::ProxyExhausted),
@@ -305,7 +312,8 @@ impl Exchange<'_> {
         moved.map(|new| self.target = new).is_some()
     }
 
-    /// `None` if the backend neither answers nor takes more of the body.
+    /// Returns `None` if the backend times out, that is, it neither responds nor reads more of the
+    /// body.
     async fn answer(
         &self,
         link: &mut Link,
@@ -333,7 +341,7 @@ fn outcome(task: &Task, sent_at: Instant, sent: Option<&Sent>) -> Outcome {
 }
 
 /// Whether the response is large, of unknown length, or an upgrade. Such a response can't be
-/// repeated, and must outlast a short loss of packets.
+/// retried, so it must survive brief packet loss.
 fn is_download(response: &Response<Incoming>) -> bool {
     let length = response.body().size_hint().exact();
     length.is_none_or(|length| length > BUFFER_BYTES as u64) || response.status().is_informational()
@@ -349,7 +357,7 @@ fn copy(request: &Request<Upload>) -> Box<Request<Upload>> {
     copy
 }
 
-/// Why a request that was sent has no answer. Without an `error`, the time was up.
+/// Returns why a request that was sent got no response. Without an `error`, it timed out.
 fn cause_of(error: Option<&hyper::Error>) -> Cause {
     match error {
         None => Cause::TimedOut,
@@ -370,8 +378,8 @@ pub(crate) fn is_unreachable(error: &io::Error) -> bool {
     matches!(error.kind(), TimedOut | HostUnreachable | NetworkUnreachable)
 }
 
-/// Whether this machine lacks a port, a descriptor or memory. The task's idle connections are then
-/// all the more needed.
+/// Whether the error means that this machine is out of ports, descriptors or memory. In that case
+/// it is especially important to keep the task's idle connections.
 pub(crate) fn is_local(error: &io::Error) -> bool {
     use ErrorKind::{ConnectionRefused, ConnectionReset};
     !is_unreachable(error) && !matches!(error.kind(), ConnectionRefused | ConnectionReset)

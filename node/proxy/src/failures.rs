@@ -1,9 +1,9 @@
-//! Holds the records of failed requests in bounded memory, until the daemon takes them.
+//! Buffers the records of failed requests in bounded memory, until the daemon collects them.
 
 use parking_lot::Mutex;
 use shoal_model::route::failed_requests::{FailedRequest, thin};
 
-/// At this number, the records are thinned to half of it.
+/// When the number of records reaches this limit, they are downsampled to half.
 const RECORDS_MAX: usize = 2_048;
 
 /// The records of all routes, also of those that have been removed meanwhile.

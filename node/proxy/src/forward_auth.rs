@@ -12,8 +12,9 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
 
-/// `None` admits the request, which then has the auth server's headers. Otherwise the response is
-/// the client's. `cookies` gets those that the auth server sets while it admits.
+/// Returns `None` if the request is admitted, after adding the auth server's headers to it.
+/// Otherwise returns the response for the client. `cookies` receives the cookies that the auth
+/// server sets when it admits the request.
 pub(crate) async fn ask(
     authority: &Authority,
     present_target: &(dyn Fn() -> Option<Target> + Sync),
@@ -76,8 +77,8 @@ pub(crate) async fn ask(
     Ok(None)
 }
 
-/// Adds the auth server's cookies to a response. The task's come last, so that its logout wins over
-/// a renewal.
+/// Adds the auth server's cookies to a response. The task's cookies come last, so that a logout by
+/// the task overrides a session renewal by the auth server.
 pub(crate) fn pass_cookies(mut cookies: Vec<HeaderValue>, headers: &mut HeaderMap) {
     if cookies.is_empty() {
         return;

@@ -1,7 +1,7 @@
-//! Which headers pass, and which the proxy sets. Pure.
+//! Decides which headers are forwarded, and which the proxy sets. Does no I/O.
 //!
-//! *Invariant:* all that a client may not say is removed before anything is set, so that naming a
-//! header in `Connection` can't remove one of ours.
+//! *Invariant:* all headers that a client may not send are removed before the proxy sets any, so
+//! that listing a header in `Connection` can't remove one that the proxy has set.
 
 use hyper::StatusCode;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -35,8 +35,8 @@ pub(crate) fn media_type(headers: &HeaderMap) -> &str {
     value[..value.bytes().position(|byte| byte == b';').unwrap_or(value.len())].trim_ascii()
 }
 
-/// Whether the response is a stream of events or of pictures. It never ends on its own, and its
-/// client asks again.
+/// Whether the response is an event stream or an image stream. Such a stream never ends on its own,
+/// and its client reconnects.
 pub(crate) fn is_endless(headers: &HeaderMap) -> bool {
     let media_type = media_type(headers);
     ["text/event-stream", "multipart/x-mixed-replace"]
@@ -44,8 +44,8 @@ pub(crate) fn is_endless(headers: &HeaderMap) -> bool {
         .any(|endless| media_type.eq_ignore_ascii_case(endless))
 }
 
-/// Whether an answer is of use only as a whole. Any other body may be a stream, which is free to
-/// pause for as long as it likes.
+/// Whether the response is a page, that is, useful only when it is complete. Any other body may be
+/// a stream, which may pause indefinitely.
 pub(crate) fn is_page(response: &hyper::Response<impl hyper::body::Body>) -> bool {
     let body = response.body();
     response.status().is_success()
@@ -79,7 +79,7 @@ pub(crate) fn make_private(headers: &mut HeaderMap) {
     }
     let value = HeaderValue::from_bytes(&value).unwrap_or(HeaderValue::from_static("private"));
     headers.insert(header::CACHE_CONTROL, value);
-    // These headers are removed, because a cache that knows one of them prefers it to
+    // These headers are removed, because a cache that supports one of them gives it precedence over
     // `Cache-Control`.
     remove_if(headers, |name| {
         name.as_str().ends_with("-cache-control")
@@ -87,7 +87,7 @@ pub(crate) fn make_private(headers: &mut HeaderMap) {
     });
 }
 
-/// Whether the body's framing is one that every parser reads alike.
+/// Whether the body's framing is unambiguous, so that every parser reads it the same way.
 pub fn is_plainly_framed(headers: &HeaderMap) -> bool {
     let mut codings = items(headers, header::TRANSFER_ENCODING);
     codings.next().is_none_or(|first| first.eq_ignore_ascii_case(b"chunked"))
@@ -109,14 +109,15 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
     )
 }
 
-/// Whether a backend could take `name` for `other`. CGI and its heirs turn every sign into `_`.
+/// Whether a backend could confuse `name` with `other`. CGI and its successors turn every
+/// punctuation character into `_`.
 pub(crate) fn is_alias(name: &str, other: &str) -> bool {
     name.len() == other.len()
         && std::iter::zip(name.bytes(), other.bytes())
             .all(|(a, b)| a == b || !(a.is_ascii_alphanumeric() || b.is_ascii_alphanumeric()))
 }
 
-/// Whether a backend could take `name` for something that a proxy has established.
+/// Whether a backend could mistake `name` for a header that a proxy has set.
 fn is_claim(name: &str) -> bool {
     name.get(..12).is_some_and(|start| is_alias(start, "x-forwarded-"))
         || is_alias(name, "x-real-ip")
@@ -132,14 +133,15 @@ pub(crate) fn remove_if(headers: &mut HeaderMap, unwanted: impl Fn(&HeaderName) 
     }
 }
 
-/// Whether a client must be kept from sending a header that a login sets. Its own credentials are
-/// no forgery, and the proxy sets the other exceptions itself.
+/// Whether `name`, a header that authentication sets, must be removed from client requests. There
+/// are two exceptions: the client's own credentials, which are not forged, and headers that the
+/// proxy sets itself.
 pub(crate) fn is_forgeable(name: &HeaderName) -> bool {
     !is_claim(name.as_str())
         && ![header::AUTHORIZATION, header::COOKIE, header::HOST].contains(name)
 }
 
-/// Removes these headers, in every spelling that a backend could take for them.
+/// Removes these headers, in every spelling that a backend could confuse with them.
 pub(crate) fn remove_aliases(headers: &mut HeaderMap, names: &[HeaderName]) {
     if !names.is_empty() {
         remove_if(headers, |found| {
@@ -148,7 +150,7 @@ pub(crate) fn remove_aliases(headers: &mut HeaderMap, names: &[HeaderName]) {
     }
 }
 
-/// Removes the headers that are meant for one connection.
+/// Removes the hop-by-hop headers.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     if !headers.keys().any(is_hop_by_hop) {
         return;
@@ -169,8 +171,8 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     remove_if(headers, is_hop_by_hop);
 }
 
-/// Leaves a response at most one length, and none if it can have no body. Clients of HTTP/2 refuse
-/// all else.
+/// Ensures that a response has at most one `Content-Length`, and none if it can't have a body.
+/// HTTP/2 clients reject anything else.
 pub(crate) fn settle_length(headers: &mut HeaderMap, status: StatusCode) {
     if matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
         headers.remove(header::CONTENT_LENGTH);
@@ -198,7 +200,7 @@ impl Peer {
     }
 }
 
-/// Who sent a request, after the word of trusted proxies.
+/// The client that sent a request, as reported by trusted proxies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Client {
     pub address: IpAddr,
@@ -215,7 +217,8 @@ pub(crate) fn text(text: String) -> HeaderValue {
     HeaderValue::try_from(text).unwrap_or(HeaderValue::from_static(""))
 }
 
-/// Reads the chain of addresses from its end, for as long as each was written by a trusted proxy.
+/// Determines the client by reading the chain of forwarded addresses backwards, for as long as each
+/// entry was added by a trusted proxy.
 pub(crate) fn client(headers: &HeaderMap, peer: &Peer, trusted: &[IpNet]) -> Client {
     let mut client = Client { address: peer.address, is_secure: peer.is_tls };
     if !is_in(trusted, peer.address) {
@@ -236,8 +239,8 @@ pub(crate) fn client(headers: &HeaderMap, peer: &Peer, trusted: &[IpNet]) -> Cli
     client
 }
 
-/// Turns the headers of a client's request into those for a backend. `host` is what the route was
-/// chosen by.
+/// Rewrites the headers of a client's request for the backend. `host` is the host that the route
+/// was matched on.
 pub fn forward(
     headers: &mut HeaderMap,
     host: &HeaderValue,

@@ -1,4 +1,4 @@
-//! The bytes of a client that speaks HTTP/1: what happens before hyper reads them, and after hyper
+//! Wraps an HTTP/1 client connection, to process its bytes before hyper reads them and after hyper
 //! is done.
 
 use crate::activity::Activity;
@@ -15,24 +15,24 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// Escapes targets, and closes in such a way that the client gets the last response and knows
-/// whether it is whole.
+/// Escapes request targets, and closes the connection in such a way that the client receives the
+/// last response and can tell whether it is complete.
 pub(crate) struct Http1Stream {
     stream: Box<dyn ClientStream>,
     activity: Arc<Activity>,
     escaper: Escaper,
-    /// What an escaped piece has beyond the reader's buffer.
+    /// The part of an escaped chunk that did not fit into the reader's buffer.
     surplus: Bytes,
     /// How many requests had begun when the latest head began to arrive.
     head_after: Option<u64>,
     linger: Duration,
     lingers_until: Option<Instant>,
-    /// The kernel ends the connection with a reset, unless it has been shut down before.
+    /// Whether the kernel resets the connection on close, unless it was shut down first.
     ends_with_reset: bool,
 }
 
 impl Http1Stream {
-    /// `linger` is for how long the rest of a refused request is read at most.
+    /// `linger` limits how long the rest of a refused request is read.
     pub(crate) fn new(
         stream: Box<dyn ClientStream>,
         activity: &Arc<Activity>,
@@ -50,10 +50,10 @@ impl Http1Stream {
         }
     }
 
-    /// A client of HTTP/1.0 takes an orderly close for the end of an answer without a length. If
-    /// that answer breaks off, only a reset keeps the client from showing or caching the part as
-    /// the whole (RFC 9112, section 8). The option is set before the first byte, so that it also
-    /// holds if this process is killed.
+    /// If a response has no length, an HTTP/1.0 client treats a graceful close as its end. So if
+    /// such a response is truncated, only a reset keeps the client from showing or caching it as
+    /// complete (RFC 9112, section 8). The socket option is set before the first byte is sent, so
+    /// that it also applies if this process is killed.
     fn set_ends_with_reset(&mut self, ends_with_reset: bool) -> io::Result<()> {
         if std::mem::replace(&mut self.ends_with_reset, ends_with_reset) == ends_with_reset {
             return Ok(());
@@ -61,8 +61,9 @@ impl Http1Stream {
         SockRef::from(self.stream.socket()).set_linger(ends_with_reset.then_some(Duration::ZERO))
     }
 
-    /// Escapes the request target in a piece of the client's bytes. A piece counts as the start of
-    /// a request only while hyper is known to wait for a head, so no body is changed.
+    /// Escapes the request target in a chunk of the client's bytes. A chunk is treated as the start
+    /// of a request only while hyper is known to be waiting for a request head, so a body is never
+    /// changed.
     fn escape(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
         match self.activity.awaits_head() {
             Some(begun) if self.head_after != Some(begun) => {
@@ -80,9 +81,10 @@ impl Http1Stream {
         is_in_head || self.activity.has_unread_body()
     }
 
-    /// Reads and discards the client's bytes until their end, or until `until`. Closing with unread
-    /// bytes sends a reset, and the client then loses the response (RFC 9112, section 9.6), which
-    /// many read only after they have sent all. The connection's limit on silence holds meanwhile.
+    /// Reads and discards the client's bytes until end of stream, or until `until`. Closing with
+    /// unread bytes sends a reset, which makes the client lose the response (RFC 9112, section
+    /// 9.6): many clients read the response only after sending the whole request. The connection's
+    /// inactivity timeout still applies.
     fn poll_discard(&mut self, context: &mut Context<'_>, until: Instant) -> Poll<io::Result<()>> {
         let mut scrap = [MaybeUninit::uninit(); 16 * 1024];
         while Instant::now() < until {
@@ -136,8 +138,8 @@ impl AsyncWrite for Http1Stream {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // hyper shuts down only after an answer that is whole. After any other, it drops the
-        // stream.
+        // hyper shuts the stream down only after a complete response. After an incomplete one, it
+        // drops the stream.
         this.set_ends_with_reset(false)?;
         if this.lingers_until.is_none() {
             ready!(Pin::new(&mut this.stream).poll_shutdown(context))?;

@@ -7,40 +7,41 @@
 //! # Modules
 //!
 //! * `listener` serves a connection from `accept` to its end, and `request` takes one request
-//!   through its route and guards.
+//!   through routing and access control.
 //! * [`path`] normalizes the path, [`router`] finds the route, [`headers`] rewrites the headers,
 //!   and [`preamble::parse`] reads the PROXY protocol. All four are pure.
-//! * `http1_stream` stands between a client of HTTP/1 and hyper. It has [`request_line`] escape
-//!   what hyper would refuse in a target, and reads the rest of a refused upload before it closes.
-//!   `client_body` does that for HTTP/2.
+//! * `http1_stream` sits between an HTTP/1 client and hyper. It uses [`request_line`] to escape
+//!   characters that hyper would reject in a request target, and reads the rest of a refused upload
+//!   before closing. `client_body` does the latter for HTTP/2.
 //! * `service` chooses a task, and `locality` says when one on this node is preferred.
-//! * `exchange` sends the task the request, and repeats a request where that is safe. During a
-//!   release it asks the other version for what one has not found.
-//! * `checks` finds the routes whose tasks are all silent, and `vitals` has what is known about
-//!   that for one task.
+//! * `exchange` sends the request to the task, and retries where that is safe. During a release, it
+//!   retries a 404 on the other version.
+//! * `checks` finds the routes whose tasks are all unresponsive, and `vitals` tracks the
+//!   responsiveness of one task.
 //! * `dead_machines` ends the connections to tasks whose machine has died.
 //! * `tally` counts the requests of each route by the version that got them.
-//! * `readiness` tells load balancers whether this node is in service, and `balancer` notices that
-//!   there is one.
-//! * `options` joins what a route may do besides: `request_headers`, `cors`, `rate_limit`,
+//! * `readiness` tells load balancers whether this node is in service, and `balancer` detects
+//!   whether a load balancer is present.
+//! * `options` combines a route's optional features: `request_headers`, `cors`, `rate_limit`,
 //!   `compression`, `error_page` and `task_tls`.
-//! * `request_id` names a request, and `course` notes what it meets. If it fails, `trace` makes a
-//!   record of that, which `failures` holds for the daemon.
-//! * `limits` has all bounds.
+//! * `request_id` assigns each request an id, and `course` records what happens to the request. If
+//!   it fails, `trace` builds a record, which `failures` buffers for the daemon.
+//! * `limits` defines all limits and timeouts.
 //! * `route_probes` tries each route of a stack once, before and after a deployment.
-//! * `traffic_poll` tells the leader which requests fail. `meter` counts them for it, and `probe`
-//!   sends the proxy's own. `visit` decides whether a request has failed for its route, and
-//!   `delivery` waits with that for the body of a page.
-//! * `reception` tells whether an answer refuses its request, and `path_history` which paths have
-//!   worked and now fail.
+//! * `traffic_poll` reports failing requests to the leader. `meter` counts the requests, and
+//!   `probe` sends the proxy's own test requests. `visit` decides whether a request counts as a
+//!   failure of its route, and `delivery` defers that decision until a page's body has arrived.
+//! * `reception` decides whether a response refuses its request, and `path_history` tracks which
+//!   paths worked earlier and are failing now.
 //!
 //! # What it never does
 //!
-//! The proxy opens no file and looks up no name. Of the cluster it knows only its [`IngressState`].
+//! The proxy opens no file and makes no DNS lookup. All that it knows about the cluster is its
+//! [`IngressState`].
 //!
 //! # Invariants
 //!
-//! * Every request is parsed and then written anew, so the proxy and the task can't disagree on
+//! * Every request is parsed and then serialized again, so the proxy and the task can't disagree on
 //!   where it ends.
 //! * A task gets the same normalized path that chose the route.
 //! * A new state closes no client's connection.
@@ -120,7 +121,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::SyncSender;
 use tokio::net::TcpListener;
 
-/// Ends when something has happened. It need not be awaited.
+/// A future that completes when some event has happened. It need not be awaited.
 pub type Wait = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// What the clients of a listener speak.
@@ -132,7 +133,7 @@ pub enum Scheme {
 
 /// The result of [`Proxy::apply`].
 pub struct Applied {
-    /// Sentences about parts of the state that can't be used. The rest is in force.
+    /// Messages about parts of the state that can't be used. The rest of the state is applied.
     pub problems: Vec<String>,
 }
 
@@ -141,8 +142,8 @@ pub struct Applied {
 pub struct Proxy {
     shared: Arc<Shared>,
     certificates: Arc<tls::Certificates>,
-    /// The tasks that states have removed, while they may have requests. The lock also keeps two
-    /// calls of `apply` apart.
+    /// The tasks that were removed from the state and may still have requests. The lock also
+    /// serializes calls of `apply`.
     removed: Arc<Mutex<Vec<Arc<task::Task>>>>,
     traffic_polls: Arc<Mutex<traffic_poll::TrafficPolls>>,
     route_probes: Arc<Mutex<route_probes::RouteProbes>>,
@@ -150,8 +151,8 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// A proxy without routes. `log` gets the lines of the access log, without a line's end, unless
-    /// it is full.
+    /// Creates a proxy without routes. Access log lines are sent to `log` without a trailing
+    /// newline, and are dropped if it is full.
     pub fn new(limits: Limits, log: Option<SyncSender<String>>) -> Self {
         let shared = Shared {
             table: Default::default(),
@@ -199,8 +200,8 @@ impl Proxy {
         Applied { problems }
     }
 
-    /// The tasks that a state has removed, and that still have a request. WebSockets and event
-    /// streams don't count.
+    /// Returns the tasks that were removed from the state and still have a request in flight.
+    /// WebSockets and event streams don't count.
     pub fn draining(&self) -> BTreeSet<TaskId> {
         let mut removed = self.removed.lock();
         removed.retain(|task| task.is_awaited());
@@ -208,7 +209,7 @@ impl Proxy {
     }
 
     /// Serves `listener` on the current runtime, until [`Self::stop`]. The listener is then closed
-    /// and not shut down, so another process can go on with it.
+    /// and not shut down, so another process can keep using it.
     ///
     /// # Panics
     /// Outside of a runtime, or if the kernel gives no random numbers.
@@ -226,8 +227,8 @@ impl Proxy {
         )));
     }
 
-    /// Returns what was counted since the last poll, counts what this one names, and begins its
-    /// probes.
+    /// Returns the counts since the last poll. Then starts to count what this poll specifies, and
+    /// starts its probes.
     ///
     /// # Panics
     /// Outside of a runtime.
@@ -235,8 +236,8 @@ impl Proxy {
         self.traffic_polls.lock().answer(&self.shared.table(), traffic_poll)
     }
 
-    /// Begins the probes of a new question, or returns their responses once all have ended. Call it
-    /// inside of the runtime.
+    /// Starts the probes for a new `question`, or returns their responses once all have finished.
+    /// Must be called inside the runtime.
     pub fn probe_routes(&self, question: &ProbeRoutes) -> Option<RouteResponses> {
         self.route_probes.lock().poll(&self.shared.table(), question)
     }
@@ -247,15 +248,16 @@ impl Proxy {
         drop(shoal_spawn::spawn(checks::run(Arc::clone(&self.shared))));
     }
 
-    /// Stops accepting, and asks clients to leave after their requests. The result ends with the
-    /// last connection. A WebSocket may never end, so the caller bounds the wait.
+    /// Stops accepting connections, and asks clients to disconnect after their current requests.
+    /// The returned future completes when the last connection has closed. A WebSocket may never
+    /// close, so the caller must apply a timeout.
     pub fn stop(&self) -> Wait {
         let is_stopping = self.shared.is_stopping.clone();
         is_stopping.send_replace(true);
         Box::pin(async move { is_stopping.closed().await })
     }
 
-    /// The requests of the present routes since the last call.
+    /// Returns the request counts of the current routes since the last call.
     pub fn take_requests(&self) -> Vec<(RequestSubject, RequestCounts)> {
         self.shared.table().take_requests()
     }

@@ -1,4 +1,4 @@
-//! All bounds of the proxy, and how clients share what is bounded.
+//! The proxy's limits and timeouts, and how limited resources are shared among clients.
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
@@ -8,31 +8,31 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Bounds on counts and on silence. Nothing bounds the total time of a request that moves.
+/// Limits on counts, and inactivity timeouts. There is no limit on the total duration of a request
+/// that makes progress.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The most connections of clients at a time. Each takes a file descriptor, and so does each
-    /// request.
+    /// Maximum number of concurrent client connections. Each takes a file descriptor, and so does
+    /// each request.
     pub connections: usize,
     pub requests: usize,
     pub requests_per_address: usize,
-    /// From `accept` to the end of the first request's headers.
+    /// Timeout from `accept` to the end of the first request's headers.
     pub handshake: Duration,
-    /// From the end of a response to the end of the next request's headers.
+    /// Timeout from the end of a response to the end of the next request's headers.
     pub idle: Duration,
-    /// For how long a client may neither send its body nor take the response.
+    /// How long a client may go without sending its body or reading the response.
     pub client_silence: Duration,
-    /// For how long a backend may be silent before it answers.
+    /// Inactivity timeout while waiting for a backend's response.
     pub answer: Duration,
-    /// For how long a body waits for the backend's `100 Continue`, which some never send. A `GET`
-    /// of HTTP/2 that leaves its stream open waits as long for a body.
+    /// How long a request body waits for the backend's `100 Continue`, which some backends never
+    /// send. An HTTP/2 `GET` that leaves its stream open waits equally long for a body.
     pub continuation: Duration,
-    /// For how long a response that has begun, or a WebSocket, may be silent.
+    /// Inactivity timeout for a response that has started, or for a WebSocket.
     pub stream_silence: Duration,
     /// The timeout of each attempt to connect to a backend.
     pub connect: Duration,
-    /// For how long a task's machine may fail to acknowledge a small request that can't be
-    /// repeated.
+    /// How long a task's machine may take to acknowledge a small request that can't be retried.
     pub unacknowledged: Duration,
     /// For how long a request waits while no backend can be reached.
     pub hold: Duration,
@@ -70,18 +70,18 @@ pub(crate) struct Permits {
     taken: Mutex<(usize, BTreeMap<IpNet, usize>)>,
 }
 
-/// Admits one connection or request. It is given back when it is dropped.
+/// A permit for one connection or request. It is released on drop.
 pub(crate) struct Permit(Arc<Permits>, Option<IpAddr>);
 
 impl Permits {
-    /// Makes `total` permits. One address may hold `each` of them, but at most an eighth of
+    /// Creates `total` permits. One address may hold up to `each` of them, but at most an eighth of
     /// `total`.
     pub(crate) fn new(total: usize, each: usize) -> Arc<Self> {
         Arc::new(Self { total, each: each.min(total / 8), taken: Mutex::default() })
     }
 
-    /// Takes a permit, unless none is left or `address` has its share. For a trusted proxy
-    /// `address` is `None`, because it speaks for many clients.
+    /// Acquires a permit, unless none is left or `address` has reached its limit. For a trusted
+    /// proxy `address` is `None`, because such a proxy carries many clients.
     pub(crate) fn take(self: &Arc<Self>, address: Option<IpAddr>) -> Option<Permit> {
         let (all, counts) = &mut *self.taken.lock();
         let each = if *all < self.total / 2 { self.each } else { MODEST.min(self.each) };
@@ -97,7 +97,8 @@ impl Permits {
     }
 }
 
-/// What counts as one address: a customer has a whole /64.
+/// Returns the network that counts as one client address. For IPv6 this is the /64, because each
+/// customer has a whole /64.
 pub(crate) fn customer(address: IpAddr) -> IpNet {
     IpNet::new_assert(address, if address.is_ipv4() { 32 } else { 64 }).trunc()
 }

@@ -1,7 +1,7 @@
 //! One connection to a backend, which carries one request at a time.
 //!
-//! A connection of HTTP/1.1 has no task of its own. The request that holds it drives it, so no
-//! request crosses threads.
+//! An HTTP/1.1 connection has no tokio task of its own. It is driven by the request that uses it,
+//! so no request crosses threads.
 
 use crate::login::Owner;
 use crate::task_tls::{NameId, TaskTls};
@@ -22,15 +22,15 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// The most that is buffered for one direction of one request, and so the longest head.
+/// The buffer size for each direction of one request. This is also the maximum size of a head.
 pub(crate) const BUFFER_BYTES: usize = 64 * 1024;
 /// How many headers a request or a response of HTTP/1 may have.
 pub(crate) const HEADERS_MAX: usize = 500;
-/// So much of a request fits into the buffer of the task's kernel. More may wait for a healthy task
-/// that reads slowly, and `TCP_USER_TIMEOUT` would count that wait too.
+/// This many bytes of a request fit into the task's kernel buffer. Further bytes may have to wait
+/// for a healthy task that reads slowly, and `TCP_USER_TIMEOUT` would count that wait too.
 const UNREAD_BYTES_MAX: usize = 32 * 1024;
 
-/// Starts the tasks of hyper's HTTP/2.
+/// Spawns the tokio tasks that hyper needs for HTTP/2.
 #[derive(Clone, Copy)]
 pub(crate) struct Spawner;
 
@@ -40,14 +40,15 @@ impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Spawne
     }
 }
 
-/// Which connections to a task can stand in for each other.
+/// Connections to a task are interchangeable if they are of the same kind.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Kind {
     pub(crate) port: u16,
     pub(crate) is_http2: bool,
     /// `None` without TLS.
     pub(crate) tls_name: Option<NameId>,
-    /// The only client that may use it, because that has [logged in](crate::login) on it.
+    /// The only client that may use the connection, because that client has
+    /// [logged in](crate::login) on it.
     pub(crate) owner: Option<Owner>,
 }
 
@@ -66,7 +67,8 @@ pub(crate) struct Link {
     orders: Arc<Orders>,
 }
 
-/// What a [`Link`] tells its socket after hyper has taken it.
+/// Shared state through which a [`Link`] controls its socket after hyper has taken ownership of the
+/// socket.
 #[derive(Default)]
 struct Orders {
     /// The socket's `TCP_USER_TIMEOUT`. Zero means the kernel's default.
@@ -74,13 +76,14 @@ struct Orders {
     /// The bytes that were written for the present request.
     written_bytes: AtomicUsize,
     closes_gently: AtomicBool,
-    /// Every further read and write fails.
+    /// Whether the connection was aborted, so that every further read and write fails.
     is_cut: AtomicBool,
-    /// Who waits for the socket, and has to learn of a cut.
+    /// The waker of whatever is waiting on the socket. It is woken when the connection is aborted.
     waiter: Mutex<Option<Waker>>,
 }
 
-/// Ends a connection from outside, whoever uses it by now. It does not keep the connection open.
+/// A handle that aborts a connection, no matter which request is using it. The handle does not keep
+/// the connection open.
 #[derive(Clone)]
 pub(crate) struct Cutter {
     pub(crate) address: SocketAddr,
@@ -92,7 +95,7 @@ impl Cutter {
         self.orders.upgrade().is_some_and(|orders| !orders.is_cut.load(Relaxed))
     }
 
-    /// Has the connection fail as it does when the kernel gives up on the other machine.
+    /// Makes the connection fail in the same way as when the kernel times out on the peer.
     pub(crate) fn cut(&self) {
         let Some(orders) = self.orders.upgrade() else { return };
         orders.is_cut.store(true, Relaxed);
@@ -110,8 +113,8 @@ impl Link {
     ) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        // With these keepalive settings, a silent stream ends 24 s after the task's machine has
-        // died. The probes are frequent, so that several also fit into a shorter
+        // With these keepalive settings, an idle stream ends 24 s after the task's machine has
+        // died. The keepalive probes are frequent, so that several also fit into a shorter
         // `TCP_USER_TIMEOUT`.
         let probes = TcpKeepalive::new().with_time(Duration::from_secs(10));
         let probes = probes.with_interval(Duration::from_secs(2)).with_retries(7);
@@ -130,34 +133,35 @@ impl Link {
         Ok(Self { kind, sender, driver, orders })
     }
 
-    /// `address` is where the connection leads.
+    /// Returns a handle that aborts this connection. `address` is the connection's peer address.
     pub(crate) fn cutter(&self, address: SocketAddr) -> Cutter {
         Cutter { address, orders: Arc::downgrade(&self.orders) }
     }
 
-    /// For how long the other machine may acknowledge nothing. It holds while the request is small.
+    /// Sets how long sent data may stay unacknowledged by the peer. The timeout applies only while
+    /// the request is small.
     pub(crate) fn set_ack_timeout(&self, ack_timeout: Option<Duration>) {
         self.orders
             .ack_timeout_ms
             .store(ack_timeout.unwrap_or_default().as_millis() as u64, Relaxed);
     }
 
-    /// Has the connection closed in the orderly way if it ends before the next request. At other
-    /// times it is reset, because an orderly close occupies our port for a minute, and a client
-    /// that cancels requests could use up all ports.
+    /// Makes the connection close gracefully if it ends before the next request. At other times it
+    /// is reset, because a graceful close ties up the local port for a minute, and a client that
+    /// cancels requests could exhaust all ports.
     pub(crate) fn close_gently(&self) {
         self.orders.closes_gently.store(true, Relaxed);
     }
 
-    /// Moves bytes in both directions. Errors reach the response or its body.
+    /// Moves bytes in both directions. Errors are reported through the response or its body.
     pub(crate) fn drive(&mut self, context: &mut Context<'_>) {
         if self.driver.as_mut().is_some_and(|driver| driver.as_mut().poll(context).is_ready()) {
             self.driver = None;
         }
     }
 
-    /// Whether the last exchange is complete in both directions, and the backend has since sent
-    /// nothing, not even an end.
+    /// Whether the last exchange is complete in both directions, and the backend has since neither
+    /// sent data nor closed the connection.
     pub(crate) fn is_reusable(&mut self) -> bool {
         self.drive(&mut Context::from_waker(Waker::noop()));
         match &self.sender {
@@ -166,7 +170,8 @@ impl Link {
         }
     }
 
-    /// The request is boxed, because each `async fn` on its way here would keep a copy of it.
+    /// The request is boxed, because otherwise each `async fn` in the call chain would keep a copy
+    /// of it.
     pub(crate) async fn send(&mut self, request: Box<Request<Upload>>) -> Sent {
         self.orders.closes_gently.store(false, Relaxed);
         self.orders.written_bytes.store(0, Relaxed);
@@ -204,14 +209,15 @@ where
     } else {
         let mut builder = http1::Builder::new();
         builder.max_buf_size(BUFFER_BYTES).max_headers(HEADERS_MAX);
-        // Some programs mind the case of a header's name, so it is preserved. A name without a
-        // known case is sent in title case.
+        // Some programs treat header names as case-sensitive, so the case is preserved. A name
+        // whose original case is unknown is sent in title case.
         builder.preserve_header_case(true).title_case_headers(true);
         // Folded headers and spaces after a header's name are accepted. The client gets them in
         // their proper form (RFC 9112, section 5).
         builder.allow_obsolete_multiline_headers_in_responses(true);
         builder.allow_spaces_after_header_name_in_responses(true);
-        // Browsers skip a line that is no header, so applications get away with them.
+        // Invalid header lines are ignored. Browsers skip them too, so some applications send them
+        // without anyone noticing.
         builder.ignore_invalid_headers_in_responses(true);
         let (sender, connection) = builder.handshake(wire).await.map_err(io::Error::other)?;
         let driver: Driver = Box::pin(connection.with_upgrades());
@@ -219,7 +225,7 @@ where
     }
 }
 
-/// A socket that follows its [`Orders`]. Only a change costs a system call.
+/// A socket that applies its [`Orders`]. It makes a system call for them only when they change.
 struct Wire {
     stream: TcpStream,
     orders: Arc<Orders>,
@@ -238,7 +244,8 @@ impl Wire {
         Ok(Pin::new(&mut self.stream))
     }
 
-    /// Fails if the connection is cut. Otherwise a later cut wakes the caller.
+    /// Fails if the connection was aborted. Otherwise registers the caller to be woken by a later
+    /// abort.
     fn watch_for_cut(&self, context: &Context<'_>) -> io::Result<()> {
         // The lock orders this against `Cutter::cut`, which sets the flag before it takes the
         // waker.
@@ -252,9 +259,9 @@ impl Wire {
         Ok(())
     }
 
-    /// A task that refuses an upload may answer and close at once. hyper would give up at the
-    /// failed write, and lose the answer. So such a write never ends, and the reading side finds
-    /// the answer, or the end of the connection.
+    /// A task that refuses an upload may respond and close immediately. hyper would give up at the
+    /// failed write, and lose the response. So such a write stays pending forever, and the reading
+    /// side then finds either the response or the end of the connection.
     fn wrote(&mut self, result: io::Result<usize>) -> Poll<io::Result<usize>> {
         use io::ErrorKind::{BrokenPipe, ConnectionReset};
         let is_closed = result
@@ -323,8 +330,8 @@ impl AsyncWrite for Wire {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.orders.closes_gently.load(Relaxed) {
-            // No orderly close is sent, because the connection is about to be reset. If the task
-            // answered such a close first, our port would stay occupied.
+            // No graceful close is sent, because the connection is about to be reset. If the task
+            // responded to a graceful close before the reset, the local port would stay tied up.
             return Poll::Ready(Ok(()));
         }
         self.get_mut().stream()?.poll_shutdown(context)

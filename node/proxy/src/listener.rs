@@ -1,4 +1,4 @@
-//! From `accept` to the end of a connection.
+//! Serves a client connection, from `accept` until it closes.
 
 use crate::activity::Activity;
 use crate::client_body::ClientBody;
@@ -29,14 +29,15 @@ use tokio_rustls::TlsAcceptor;
 
 const STREAMS_MAX: u32 = 128;
 const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
-/// Larger than a stream's, so that an upload which a backend does not read leaves flow-control
-/// window for others.
+/// The HTTP/2 flow-control window of a connection. It is larger than a stream's window, so that an
+/// upload which a backend does not read can't block the other streams.
 const CONNECTION_WINDOW_BYTES: u32 = 2 * STREAM_WINDOW_BYTES;
 const HEADER_LIST_BYTES_MAX: u32 = 32 * 1024;
-/// While the proxy stops, a connection must have idled for so long before it is closed. A busy
-/// client is told with its next response instead, so that no request crosses the close.
+/// While the proxy is stopping, a connection is closed only after it has been idle for this long. A
+/// busy client is told to disconnect in its next response instead, so that no request races with
+/// the close.
 const IDLE_WHILE_STOPPING: Duration = Duration::from_secs(5);
-/// How long an HTTP/2 connection that is being cut gets for its graceful shutdown.
+/// Timeout for the graceful shutdown of an HTTP/2 connection that the proxy is terminating.
 const FAREWELL: Duration = Duration::from_secs(1);
 
 pub(crate) async fn accept(
@@ -52,7 +53,8 @@ pub(crate) async fn accept(
             accepted = listener.accept() => accepted,
         };
         let Ok((stream, from)) = accepted else {
-            // There is no descriptor or no memory now. The connection waits in the kernel's queue.
+            // The process is out of descriptors or memory. The connection waits in the kernel's
+            // queue in the meantime.
             sleep(Duration::from_millis(50)).await;
             continue;
         };
@@ -127,7 +129,7 @@ impl Arrival {
     ) -> Option<(Box<dyn ClientStream>, bool)> {
         stream.set_nodelay(true).ok()?;
         // This limits the unsent bytes. Otherwise the kernel buffers megabytes for a slow reader,
-        // who then looks silent for minutes.
+        // who then appears inactive for minutes.
         SockRef::from(&stream).set_tcp_notsent_lowat(BUFFER_BYTES as u32).ok()?;
         self.is_only_for_checks = self.has_preamble && preamble::is_missing(&stream).await?;
         if self.has_preamble && !self.is_only_for_checks {
@@ -150,7 +152,7 @@ impl Arrival {
 /// Answers the requests of one connection.
 struct Handler(Arc<Connection>);
 
-/// Ends a connection without an answer.
+/// An error that closes a connection without a response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HangUp {
     #[error("too many cancelled requests")]
@@ -177,8 +179,8 @@ impl hyper::service::Service<hyper::Request<Incoming>> for Handler {
         let knows_chunks = request.version() != Version::HTTP_10;
         let request =
             Box::new(request.map(|body| ClientBody::new(body, is_http2, &connection.activity)));
-        // It is taken before any work, since even a redirect holds memory until the client has read
-        // it.
+        // The permit is acquired before any work, since even a redirect holds memory until the
+        // client has read it.
         let permit = connection.shared.requests.take(connection.permit.address());
         let open = connection.activity.begin();
         let ticket = Ticket { open, permit, entry: None, cookies: Vec::new(), is_admitted: false };
@@ -225,8 +227,8 @@ enum End {
     Cut,
 }
 
-/// Serves until the connection ends, has been silent for too long, or is abused. One timer does for
-/// all requests.
+/// Serves until the connection ends, times out, or is abused. A single timer covers all of its
+/// requests.
 async fn run<F: Future>(
     connection: &Connection,
     mut serving: Pin<&mut F>,

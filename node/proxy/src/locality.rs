@@ -1,18 +1,19 @@
 //! Decides how many requests prefer a task on the proxy's own node. It reads no clock: callers pass
 //! the time in.
 //!
-//! A request to another node costs both machines its encryption. But the tasks here must not be
-//! overloaded to save that, and a proxy does not see what other proxies send them. It does see the
-//! result, because a task with more load answers later. So the share of the tasks here grows while
-//! they answer clearly sooner than the others, and shrinks as soon as they answer later or fail
-//! more.
+//! A request to another node costs both machines CPU time for encryption. But local tasks must not
+//! be overloaded to avoid that cost, and a proxy can't see the load that other proxies send them.
+//! It does see the effect, because a busier task responds more slowly. So the local tasks' share
+//! grows while they respond clearly faster than the others, and shrinks as soon as they respond
+//! more slowly or fail more often.
 
 use std::time::{Duration, Instant};
 
 /// How often the share of requests that prefer local tasks is reviewed.
 const WINDOW: Duration = Duration::from_millis(250);
-/// The fewest answers in a window at which local tasks are preferred. Below that, the encryption
-/// between nodes costs less than a hundredth of a core, and an even spread is worth more.
+/// Local tasks are preferred only if a window has at least this many responses. Below that rate,
+/// the encryption between nodes costs less than a hundredth of a core, and an even spread is worth
+/// more.
 const ANSWERS_MIN: u64 = 50;
 /// The denominator of the share of requests that prefer local tasks.
 const WHOLE: u32 = 16;
@@ -20,13 +21,13 @@ const WHOLE: u32 = 16;
 /// that local and remote ones can still be compared.
 const SHARE_MAX: u32 = 14;
 const SHARE_STEP: u32 = 2;
-/// So many requests may prefer the tasks here before one of them answers again. That bounds what a
-/// task that hangs can attract.
+/// Maximum number of requests that may prefer local tasks since a local task last responded. This
+/// limits how many requests a hung task can attract.
 const UNANSWERED_MAX: u32 = 16;
-/// A longer response time counts as this, so that one long poll does not dominate the mean.
+/// Response times are capped at this value, so that one long poll does not dominate the mean.
 const TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The preference of one service.
+/// The state of one service's preference for local tasks.
 #[derive(Default)]
 pub(crate) struct Locality {
     /// From 0 to [`SHARE_MAX`].
@@ -42,7 +43,7 @@ pub(crate) struct Locality {
 #[derive(Clone, Copy)]
 pub(crate) struct Outcome {
     pub(crate) is_local: bool,
-    /// Until the head of the response.
+    /// The time until the response head arrived.
     pub(crate) time: Duration,
     pub(crate) has_failed: bool,
 }
@@ -71,7 +72,7 @@ impl Locality {
             self.share = if has_paused { 0 } else { next_share(self.share, local, remote) };
             self.window_start = Some(now);
         }
-        // This spreads the preferring requests evenly among the others.
+        // This spreads the requests that prefer local tasks evenly among the other requests.
         self.turn = (self.turn + self.share) % WHOLE;
         let prefers = self.turn < self.share && self.unanswered < UNANSWERED_MAX;
         self.unanswered += u32::from(prefers);

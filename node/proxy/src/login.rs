@@ -1,4 +1,4 @@
-//! Logins that a task binds to its connection: NTLM, and Negotiate (RFC 4559).
+//! Connection-based authentication: NTLM and Negotiate (RFC 4559).
 //!
 //! After such a login, the task serves every further request on that connection as that user. So
 //! the connection is kept for the client that logged in, or it is closed. It never serves anybody
@@ -8,10 +8,12 @@ use hyper::header::{self, HeaderMap};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The beginnings of such schemes, in lower case. Windows also has `Nego2`, `Kerberos` and `PKU2U`.
+/// The lowercase prefixes of the connection-based schemes. Windows also has `Nego2`, `Kerberos` and
+/// `PKU2U`.
 const SCHEMES: [&[u8]; 4] = [b"ntlm", b"nego", b"kerberos", b"pku2u"];
 
-/// Whether a request has credentials of such a scheme, as the most lenient task reads them.
+/// Whether a request has credentials of a connection-based scheme, as the most lenient server would
+/// parse them.
 pub(crate) fn binds_connection(headers: &HeaderMap) -> bool {
     crate::headers::items(headers, header::AUTHORIZATION).any(|item| {
         let begins_with = |scheme: &&[u8]| {
@@ -21,24 +23,25 @@ pub(crate) fn binds_connection(headers: &HeaderMap) -> bool {
     })
 }
 
-/// One connection of a client. No two have the same, for as long as the proxy runs.
+/// Identifies one client connection. It is unique for the lifetime of the proxy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Owner(u64);
 
-/// What the connection of one client has begun to log in to.
+/// The state of connection-based authentication on one client connection.
 #[derive(Default)]
 pub(crate) struct Login(Mutex<Option<Binding>>);
 
 #[derive(Clone)]
 pub(crate) struct Binding {
     pub(crate) owner: Owner,
-    /// The token of the task that was asked last. The steps of a login must all reach one task.
+    /// The token of the task that got the last request. All steps of a login must reach the same
+    /// task.
     pub(crate) task: Option<Vec<u8>>,
 }
 
 impl Login {
-    /// `None` until a request has begun such a login. All later requests of the client have the
-    /// binding too.
+    /// Returns `None` until a request has started a connection-based login. From then on, all of
+    /// the client's requests get the binding.
     pub(crate) fn binding(&self, is_login: bool) -> Option<Binding> {
         static OWNERS: AtomicU64 = AtomicU64::new(0);
         let mut binding = self.0.lock();

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// The most paths of a service that are known to have worked.
+/// Maximum number of paths per service that are remembered as having worked.
 const KNOWN_PATHS_MAX: usize = 512;
 
 /// Who has sent a request.
@@ -28,12 +28,12 @@ pub(crate) struct Meter {
     receptions: Mutex<Receptions>,
 }
 
-/// Where a task or a route counts its requests. It counts nothing once the poll has dropped the
-/// meter.
+/// The meter in which a task or a route counts its requests. Nothing is counted once the poll has
+/// dropped the meter.
 #[derive(Default)]
 pub(crate) struct MeterSlot(Mutex<Weak<Meter>>);
 
-/// A request that was counted as sent. If it is dropped, it stays without an answer.
+/// A request that was counted as sent. If this is dropped, the request counts as unanswered.
 pub(crate) struct Attempt(Option<(Arc<Meter>, Origin)>);
 
 /// A request whose answer will be counted as accepted or refused.
@@ -43,13 +43,13 @@ pub(crate) struct Question {
     asked: Asked,
 }
 
-/// The hashes of paths that have worked. A newer one may take the place of an older one.
+/// The hashes of paths that have worked. A newer hash may evict an older one.
 pub(crate) struct KnownPaths(Box<[AtomicU32]>);
 
-/// What clients have shown about the path that a route's probes ask for.
+/// What client traffic has shown about a route's front page, which is the path that probes request.
 ///
-/// The front page of an API may always fail. Probes of it would then turn one request of a scanner
-/// into an outage.
+/// The front page of an API may always fail. Probing it would then make a single request from a
+/// scanner look like an outage.
 #[derive(Default)]
 pub(crate) struct FrontPage {
     has_worked: AtomicBool,
@@ -60,7 +60,8 @@ pub(crate) struct FrontPage {
 }
 
 impl FrontPage {
-    /// Notes the answer to a client, who has asked for the front page or for another path.
+    /// Records the status of a response to a client. `is_for_front` says whether the request was
+    /// for the front page.
     pub(crate) fn note(&self, is_for_front: bool, status: StatusCode) {
         if status.is_server_error() {
             let is_explained = is_for_front && self.have_others_worked.load(Relaxed);
@@ -73,14 +74,14 @@ impl FrontPage {
         }
     }
 
-    /// Whether a probe that fails would show that the route does.
+    /// Whether a failed probe would show that the route is failing.
     pub(crate) fn are_probes_telling(&self) -> bool {
         self.has_worked.load(Relaxed) || self.is_failing.load(Relaxed)
     }
 }
 
 impl Origin {
-    /// `path` has no query, so that one page is one path however it is asked for.
+    /// `path` has no query, so that a page counts as one path regardless of its query parameters.
     pub(crate) fn user(address: IpAddr, path: &str) -> Self {
         let client = match customer(address).addr() {
             IpAddr::V4(address) => hash(&address.octets()),
@@ -104,11 +105,12 @@ impl Default for KnownPaths {
 }
 
 impl KnownPaths {
-    /// Notes the status of an answer, and returns as whose request its route counts it.
+    /// Records the status of a response, and returns the origin that the route should attribute the
+    /// request to.
     ///
-    /// A site behind a balancer has one client, and so has a scan. But a scanner fails on paths
-    /// that have never worked. So the failure of a path that has worked counts as if that path had
-    /// a client of its own.
+    /// All traffic of a site behind a load balancer comes from one client address, and so does a
+    /// scan. The difference is that a scanner fails on paths that have never worked. So a failure
+    /// on a path that has worked is attributed to a separate pseudo-client for that path.
     pub(crate) fn witness(&self, origin: Origin, status: StatusCode) -> Origin {
         let Origin::Client { path, .. } = origin else { return origin };
         let known = &self.0[path as usize % KNOWN_PATHS_MAX];
@@ -121,7 +123,7 @@ impl KnownPaths {
 }
 
 impl Meter {
-    /// Returns the counts, and begins again.
+    /// Returns the counts, and resets them.
     pub(crate) fn take(&self) -> Tally {
         std::mem::take(&mut self.tally.lock())
     }
@@ -165,7 +167,7 @@ impl MeterSlot {
 }
 
 impl Question {
-    /// Notes that the redirects which a probe has followed had no end.
+    /// Records that a probe ran into a redirect loop.
     pub(crate) fn went_in_circles(&self) {
         self.meter.receptions.lock().front = Some(Reception::Refused(Refusal::Loop));
     }
@@ -198,8 +200,8 @@ impl Question {
 }
 
 impl Attempt {
-    /// `None` unless a poll wants to know whether `request` is refused. It is boxed, so that all
-    /// other requests have a small future.
+    /// Returns `None` unless a poll is tracking whether `request` is refused. The result is boxed,
+    /// so that the futures of all other requests stay small.
     pub(crate) fn question<B>(&self, request: &Request<B>) -> Option<Box<Question>> {
         let (meter, origin) = self.0.clone()?;
         let asked = Asked::forwarded(request);

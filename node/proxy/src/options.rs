@@ -1,5 +1,4 @@
-//! Joins the options of a route that change its requests or its responses, each of which has a
-//! module of its own.
+//! Combines the route options that modify requests or responses. Each option has its own module.
 //!
 //! An option that is off costs a request one comparison.
 
@@ -21,10 +20,11 @@ use shoal_model::route::options::{Compression, RateLimit, Stage};
 use shoal_model::route::proxy::ProxyRoute;
 use std::sync::Arc;
 
-/// The options of one route that change its requests or responses, in the form that requests use.
+/// The options of one route that modify its requests or responses, compiled for use on the request
+/// path.
 #[derive(Default)]
 pub(crate) struct Options {
-    /// One of the route's options can't be honoured, so nobody is admitted.
+    /// Whether one of the route's options can't be honoured. If so, all requests are denied.
     pub(crate) is_broken: bool,
     pub(crate) request_headers: RequestHeaders,
     pub(crate) task_tls: Option<TaskTls>,
@@ -34,7 +34,7 @@ pub(crate) struct Options {
     pages: Option<Pages>,
 }
 
-/// What a request has said about its response.
+/// The request's preferences that affect its response.
 pub(crate) struct Wishes {
     granted_origin: Option<HeaderValue>,
     acceptance: Option<Acceptance>,
@@ -42,7 +42,7 @@ pub(crate) struct Wishes {
 }
 
 impl Options {
-    /// `page_service` is the service that makes the route's pages for errors.
+    /// `page_service` is the service that serves the route's error pages.
     pub(crate) fn new(
         key: &RouteKey,
         route: &ProxyRoute,
@@ -85,8 +85,8 @@ impl Options {
         }
     }
 
-    /// The proxy's own answer at this stage: that to a preflight, or the refusal of a client that
-    /// asks too often.
+    /// Returns the proxy's own response at this stage, if any: the response to a CORS preflight, or
+    /// a rate limit refusal.
     pub(crate) fn answer(
         &self,
         stage: Stage,
@@ -95,7 +95,8 @@ impl Options {
         client: Client,
         buckets: &Buckets,
     ) -> Option<Response<Content>> {
-        // A preflight does not count, because a page can't see why one has failed.
+        // A preflight does not count against the rate limit, because a web page can't see why a
+        // preflight failed.
         self.cors.as_ref().and_then(|cors| cors.preflight(stage, head)).or_else(|| {
             let mut due =
                 self.rate_limits.iter().enumerate().filter(|(_, limit)| limit.stage == stage);
@@ -105,8 +106,8 @@ impl Options {
         })
     }
 
-    /// What makes the route's page for a response with this status, if it has one. `is_admitted`
-    /// says that the request has passed the logins.
+    /// Returns the source of the route's error page for a response with this status, if there is
+    /// one. `is_admitted` means that the request has passed authentication.
     pub(crate) fn page(
         &self,
         wishes: &mut Wishes,
@@ -116,7 +117,7 @@ impl Options {
         self.pages.as_ref().filter(|pages| pages.cover(status, is_admitted)).zip(wishes.page.take())
     }
 
-    /// The last changes of a response's head. Returns the encoder for its body.
+    /// Makes the final changes to a response's head. Returns the encoder for its body.
     pub(crate) fn finish(
         &self,
         wishes: Wishes,

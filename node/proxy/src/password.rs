@@ -16,15 +16,16 @@ use subtle::ConstantTimeEq;
 use tokio::sync::Semaphore;
 
 const CREDENTIALS_BYTES_MAX: usize = 1024;
-/// A check at this cost takes a second or two, and each step doubles it.
+/// The highest accepted bcrypt cost. A check at this cost takes a second or two, and each increment
+/// doubles the time.
 const BCRYPT_COST_MAX: u32 = 14;
 const QUEUE_PERMITS: usize = 1024;
 const REQUESTS_PER_GATE_MAX: usize = 128;
 
 /// Hashes are slow on purpose. They are computed one at a time, so guessing takes at most one core.
 pub(crate) struct Checker {
-    /// The requests of an address pass its gate one by one, so it has at most one place in the
-    /// queue.
+    /// One semaphore per client address. It admits one request at a time, so each address has at
+    /// most one entry in the hashing queue.
     gates: Mutex<HashMap<IpNet, Weak<Semaphore>>>,
     queue: Arc<Permits>,
     turn: Arc<Semaphore>,
@@ -38,8 +39,8 @@ impl Default for Checker {
 }
 
 impl Checker {
-    /// The semaphore that this client's password checks pass one by one. It is `None` if too many
-    /// wait for it.
+    /// Returns the semaphore that serializes this client's password checks, or `None` if too many
+    /// checks are waiting for it.
     fn gate(&self, client: IpAddr) -> Option<Arc<Semaphore>> {
         let mut gates = self.gates.lock();
         if gates.len() == gates.capacity() {
@@ -58,7 +59,7 @@ pub(crate) struct Users(HashMap<String, User>);
 
 struct User {
     hash: String,
-    /// A digest of the password that was last right, so that only the first request pays for the
+    /// A digest of the last correct password, so that only the first request pays for the slow
     /// hash.
     known: Arc<Mutex<Option<Vec<u8>>>>,
 }
@@ -83,7 +84,7 @@ impl Users {
         Self(users)
     }
 
-    /// Returns the name of the user whom `authorization` proves.
+    /// Returns the name of the user that `authorization` authenticates.
     pub(crate) async fn admit(
         &self,
         authorization: Option<&HeaderValue>,
@@ -93,7 +94,8 @@ impl Users {
         let (name, password) =
             authorization.and_then(credentials).ok_or(StatusCode::UNAUTHORIZED)?;
         let user = self.0.get(&name);
-        // An unknown name takes as long as a wrong password.
+        // An unknown user name is checked against another user's hash, so that it takes as long as
+        // a wrong password.
         let hash = user.or(self.0.values().next()).ok_or(StatusCode::UNAUTHORIZED)?.hash.clone();
         let proof = digest(&SHA256, &[hash.as_bytes(), &password].concat()).as_ref().to_vec();
         // This limit also applies to passwords that are cached in `known`. Otherwise a client could
@@ -108,9 +110,9 @@ impl Users {
             return Ok(name);
         }
         let turn = Arc::clone(&checker.turn);
-        // The check goes on in a task that holds the client's gate, even if the client leaves. A
-        // client could otherwise hang up at once, because the lack of a quick answer already shows
-        // that its guess is not cached.
+        // The check runs in a separate task that holds the client's semaphore, even if the client
+        // disconnects. Otherwise a client could evade the limit by disconnecting at once, because
+        // the lack of a quick response already shows that its guess is not the cached password.
         let checking = shoal_spawn::spawn(async move {
             let _held = (permit, passage, turn.acquire_owned().await);
             let checked = shoal_spawn::spawn_blocking(move || verify(&password, &hash)).await;

@@ -1,13 +1,13 @@
-//! The one form of a path that is both matched and forwarded.
+//! Path normalization. The same normalized path is used both for route matching and for forwarding.
 
 use std::borrow::Cow;
 
-/// Decodes what needs no escape, and resolves `.` and `..`, as RFC 3986 does. Reserved characters
-/// keep their escapes, because applications tell `%2F` from `/`. What a path may not have is
-/// escaped, because strict servers refuse it.
+/// Decodes unnecessary escapes and resolves `.` and `..`, as RFC 3986 describes. Reserved
+/// characters keep their escapes, because applications distinguish `%2F` from `/`. Characters that
+/// are not allowed in a path are escaped, because strict servers reject them.
 ///
-/// There is no such form of a path with a broken escape, a zero byte, or a `..` that only some
-/// backends would see.
+/// Returns `None` for a path with an invalid escape, a zero byte, or a `..` that only some backends
+/// would recognize.
 pub fn normalize(path: &str) -> Option<Cow<'_, str>> {
     if !path.starts_with('/') {
         return None;
@@ -48,8 +48,8 @@ pub(crate) fn escape_byte(byte: u8) -> [char; 3] {
     ['%', digit(byte >> 4), digit(byte & 15)]
 }
 
-/// What the most lenient backend makes of a normal path: it decodes every escape, takes `\` for
-/// `/`, drops parameters after `;` and empty segments, and ignores case.
+/// Returns a normalized path as the most lenient backend would interpret it: with every escape
+/// decoded, `\` treated as `/`, parameters after `;` and empty segments dropped, and case ignored.
 pub fn loosely(path: &str) -> String {
     let decoded = decode(path, |byte| byte.is_ascii()).unwrap_or_default();
     let mut loose = String::with_capacity(decoded.len());
@@ -64,8 +64,8 @@ pub fn loosely(path: &str) -> String {
     loose
 }
 
-/// Whether a parameter has something that only some backends take for `/`. Those that drop
-/// parameters before they decode then see other segments than [`loosely`] does.
+/// Whether a path parameter contains something that only some backends treat as `/`. Backends that
+/// drop parameters before decoding would then see different segments than [`loosely`] does.
 pub(crate) fn has_unclear_parameter(path: &str) -> bool {
     path.split('/').any(|segment| {
         let decoded = decode(segment, |byte| byte.is_ascii()).unwrap_or_default();
@@ -73,13 +73,14 @@ pub(crate) fn has_unclear_parameter(path: &str) -> bool {
     })
 }
 
-/// The normal path that is left without `prefix`. What is left of a partial segment may be `..`.
+/// Strips `prefix` and normalizes the rest, because the remainder of a partially matched segment
+/// may be `..`.
 pub fn without_prefix(path: &str, prefix: &str) -> Option<String> {
     let rest = path.strip_prefix(prefix)?;
     normalize(&format!("/{}", rest.strip_prefix('/').unwrap_or(rest))).map(Cow::into_owned)
 }
 
-/// The path with one slash in place of several.
+/// Returns the path with consecutive slashes merged into one.
 pub(crate) fn with_single_slashes(path: &str) -> String {
     let mut single = String::with_capacity(path.len());
     for letter in path.chars() {

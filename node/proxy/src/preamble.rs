@@ -1,4 +1,5 @@
-//! The PROXY protocol, versions 1 and 2, by which a load balancer in front names its client.
+//! The PROXY protocol, versions 1 and 2, with which a load balancer in front of the proxy passes on
+//! the client's address.
 
 use std::net::IpAddr;
 use tokio::io::AsyncReadExt;
@@ -8,14 +9,14 @@ const SIGNATURE: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 const LONGEST_LINE: usize = 107;
 const LONGEST: usize = 4096;
 
-/// What the first bytes of a connection are.
+/// The result of parsing the first bytes of a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Preamble {
     /// Too few to tell.
     Incomplete,
     Invalid,
-    /// A header of `length` bytes. It names no client if the balancer speaks for itself, as in a
-    /// health check.
+    /// A header of `length` bytes. It has no client address if the connection is the load
+    /// balancer's own, as for a health check.
     Complete {
         length: usize,
         client: Option<IpAddr>,
@@ -67,16 +68,16 @@ fn binary(bytes: &[u8]) -> Preamble {
     Preamble::Complete { length, client }
 }
 
-/// Whether the first byte of `stream` already shows that no header comes. `None`: the stream has
-/// ended.
+/// Whether the first byte of `stream` already shows that there is no PROXY header. Returns `None`
+/// if the stream has ended.
 pub(crate) async fn is_missing(stream: &TcpStream) -> Option<bool> {
     let mut first = [0];
     stream.peek(&mut first).await.ok().filter(|count| *count > 0)?;
     Some(parse(&first) == Preamble::Invalid)
 }
 
-/// Takes the header from `stream`, and not a byte more. Yields the client, which is `peer` if the
-/// header names none.
+/// Reads exactly the header from `stream`. Returns the client's address, which is `peer` if the
+/// header contains none.
 pub(crate) async fn read(stream: &mut TcpStream, peer: IpAddr) -> Option<IpAddr> {
     let (mut bytes, mut taken) = (vec![0; LONGEST], 0);
     loop {

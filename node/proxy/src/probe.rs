@@ -1,10 +1,9 @@
 //! The proxy's own test requests. The leader uses them to confirm failures seen in client traffic,
 //! and `checks` uses them to find a hung task.
 //!
-//! A probe asks for the path of a route with `GET`, as a client's first request would. It repeats
-//! nothing that a client has sent, and goes straight to a task, bypassing the route's access
-//! control. Only the head of its answer is looked at. A redirect is followed only within the route,
-//! to see that it ends.
+//! A probe sends `GET` for the path of a route, as a client's first request would. It never replays
+//! a client's request, and goes straight to a task, bypassing the route's access control. Only the
+//! response head is examined. Redirects are followed only within the route, to detect loops.
 
 use crate::headers::{self, Peer, text};
 use crate::link::{Kind, Link};
@@ -26,7 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// A probe that has no answer by then has failed.
+/// A probe fails if it gets no response within this time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the body of a probe's answer is read at most, since it may be a stream or a download.
 /// It is read so that the task does not log a broken connection.
@@ -57,7 +56,7 @@ pub(crate) async fn send_all(
             sleep(pause).await;
         }
         let Some(request) = request(route) else { return };
-        // The lease keeps the task from being stopped under the probe.
+        // The lease keeps the task from being stopped during the probe.
         let _lease = task.lease();
         if task.is_removed() {
             continue;
@@ -79,8 +78,8 @@ pub(crate) async fn send_all(
     }
 }
 
-/// Follows the redirects that begin with `head`, the answer to a probe, and returns `Some` if they
-/// have no end. A login that guards its own page makes such a loop, with a longer address each
+/// Follows the redirects that start with `head`, the response to a probe, and returns `Some` if
+/// they loop. A login page that itself requires a login causes such a loop, with a longer URL each
 /// time.
 async fn is_endless(table: &Table, route: &Route, task: &Task, head: &Response<()>) -> Option<()> {
     let mut next = next_request(table, route, head)?;
@@ -90,8 +89,9 @@ async fn is_endless(table: &Table, route: &Route, task: &Task, head: &Response<(
     Some(())
 }
 
-/// The request with which a browser would follow the redirect, if the same tasks would get it
-/// unchanged. `None` after a cookie, because a probe keeps none.
+/// Returns the request with which a browser would follow the redirect, provided that it would reach
+/// the same tasks unchanged. Returns `None` if the response sets a cookie, because probes don't
+/// store cookies.
 fn next_request(table: &Table, route: &Route, head: &Response<()>) -> Option<Request<Upload>> {
     if !head.status().is_redirection()
         || head.headers().contains_key(header::SET_COOKIE)
@@ -115,7 +115,7 @@ fn host(route: &Route) -> String {
     route.key.host.as_str().replace('*', "www")
 }
 
-/// Sends one probe. The caller bounds the wait.
+/// Sends one probe. The caller must apply a timeout.
 pub(crate) async fn send(
     route: &Route,
     task: &Task,
@@ -160,7 +160,8 @@ pub(crate) fn request(route: &Route) -> Option<Request<Upload>> {
     let is_stripped = options.strip_prefix && !route.key.path.is_root();
     let path = if is_stripped { "/" } else { prefix };
     let mut request = Request::new(Upload::default());
-    // A task may grant more to a client on loopback, so the probe claims no address.
+    // A task may give a loopback client extra privileges, so the probe uses the unspecified address
+    // as its client address.
     let peer = Peer::new(Ipv4Addr::UNSPECIFIED.into(), options.tls != RouteTls::Off);
     let all = request.headers_mut();
     headers::forward(all, &text(host(route)), &peer, &[]);

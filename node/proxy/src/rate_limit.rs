@@ -1,9 +1,9 @@
 //! Limits the rate of each client's requests, by the generic cell rate algorithm: a token bucket in
 //! one number.
 //!
-//! All routes share one table of a fixed size, which outlives every change of the routes. When it
-//! is full, the client who owes least is forgotten. So a flood of addresses shuts nobody out, and
-//! frees no client that is being limited.
+//! All routes share one fixed-size table, which survives every change of the routes. When it is
+//! full, the client that has used the least of its limit is evicted. So a flood of addresses locks
+//! nobody out, and does not reset the limit of a client that is being throttled.
 
 use crate::limits::customer;
 use crate::reply::{self, Content};
@@ -16,17 +16,18 @@ use std::hash::{BuildHasher, Hash, RandomState};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// The table takes 2 MiB, from the first request of a route with a limit.
+/// The capacity of the table. It takes 2 MiB, allocated at the first request to a rate-limited
+/// route.
 const CLIENTS_MAX: usize = 128 * 1024;
-/// A client's bucket is in one of so many neighbouring slots.
+/// The number of neighbouring slots in which a client's bucket may be stored.
 const SLOTS_PER_SET: usize = 8;
-/// A request may come early by half of the interval between two, up to this. A client that keeps to
-/// the rate is then not refused for the network's jitter.
+/// A request may arrive early by half the interval between two requests, but by no more than this.
+/// A client that keeps to the rate is then not refused because of network jitter.
 const EARLINESS_MAX_NS: u64 = 500_000_000;
 
 /// The buckets of all clients.
 pub(crate) struct Buckets {
-    /// Its key is secret, so nobody can aim at another client's slots.
+    /// The hash key is secret, so that an attacker can't target another client's slots.
     hasher: RandomState,
     epoch: Instant,
     slots: Mutex<Vec<Slot>>,
@@ -46,8 +47,8 @@ impl Default for Buckets {
 }
 
 impl Buckets {
-    /// Counts a request, or returns its refusal. `scope` tells this limit from all others of the
-    /// proxy.
+    /// Counts a request, or returns the response that refuses it. `scope` distinguishes this limit
+    /// from the proxy's other limits.
     pub(crate) fn refusal(
         &self,
         scope: impl Hash,

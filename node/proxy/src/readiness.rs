@@ -1,6 +1,6 @@
-//! The path at which a load balancer asks whether this node is in service.
+//! The readiness endpoint, at which a load balancer checks whether this node is in service.
 //!
-//! It is answered only where no route matches, so it never hides a path of a site.
+//! The endpoint is served only where no route matches, so it never shadows a path of a site.
 
 use crate::headers;
 use crate::reply::{self, Content};

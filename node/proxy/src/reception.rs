@@ -1,30 +1,31 @@
-//! Tells whether an answer accepts its request or refuses it.
+//! Classifies a response as accepting or refusing its request.
 
 use crate::headers;
 use hyper::header::{self, HeaderValue};
 use hyper::{Method, Request, Response, Uri};
 use shoal_model::route::traffic_poll::{Reception, Refusal};
 
-/// The endings of the files that a page loads, and that crawlers ask for.
+/// The extensions of static files, which pages load and crawlers request.
 const STATIC_FILES: [&str; 17] = [
     "avif", "css", "gif", "ico", "jpeg", "jpg", "js", "map", "mjs", "png", "svg", "ttf", "txt",
     "wasm", "webp", "woff", "woff2",
 ];
 
-/// The endings of the files without which a page is broken, each with the path that stands for
-/// them.
+/// The extensions of the files without which a page is broken, each with the placeholder path under
+/// which they are counted together.
 const PAGE_PARTS: [(&str, &str); 3] = [(".js", "/*.js"), (".mjs", "/*.js"), (".css", "/*.css")];
-/// The header in which a browser says whose page has caused a request.
+/// The header in which a browser says which site's page triggered a request.
 const FETCH_SITE: &str = "sec-fetch-site";
 
-/// What has to be kept of a request to understand its answer. It shares the request's bytes.
+/// The parts of a request that are needed to interpret its response. They share the request's
+/// buffers.
 pub(crate) struct Asked {
     pub(crate) method: Method,
     pub(crate) uri: Uri,
     host: Option<HeaderValue>,
     is_secure: bool,
-    /// It is a browser's request for a script or a style sheet of one of the site's own pages. The
-    /// value is a path that stands for all files of that kind.
+    /// Set if a browser is requesting a script or a style sheet for one of the site's own pages.
+    /// The value is the placeholder path for all files of that kind.
     page_part: Option<&'static str>,
 }
 
@@ -38,8 +39,8 @@ impl Asked {
         Self { method, uri, host, is_secure, page_part: kind.map(|(_, path)| path) }
     }
 
-    /// The request that stands for all scripts, or for all style sheets, if this is one for such a
-    /// part of a page. Those files often get new names with each release.
+    /// If this request is for a page's script or style sheet, returns the placeholder request that
+    /// represents all files of that kind. Such files often get new names with each release.
     pub(crate) fn of_its_kind(&self) -> Option<Self> {
         let uri = Uri::from_static(self.page_part?);
         Some(Self { method: Method::GET, uri, host: None, is_secure: false, page_part: None })
@@ -57,7 +58,7 @@ impl Asked {
     pub(crate) fn reception<B>(&self, response: &Response<B>) -> Reception {
         let headers = response.headers();
         match response.status().as_u16() {
-            // This is the usual answer to a form that has worked.
+            // This is the usual response to a successful form submission.
             302 | 303 if !self.method.is_safe() => Reception::Accepted,
             300..=399 if self.leads_back(response) => Reception::Refused(Refusal::Loop),
             0..=399 | 401 | 407 => Reception::Accepted,
@@ -67,7 +68,8 @@ impl Asked {
         }
     }
 
-    /// Whether a browser that follows a redirect asks for the same again, without a new cookie.
+    /// Whether the response is a redirect loop: a browser that follows it would repeat the same
+    /// request, without a new cookie.
     fn leads_back<B>(&self, response: &Response<B>) -> bool {
         self.redirect_within_site(response).is_some_and(|target| {
             (target.path(), target.query()) == (self.uri.path(), self.uri.query())
@@ -80,7 +82,7 @@ impl Asked {
         let location = response.headers().get(header::LOCATION);
         let location = location.filter(|_| response.status().is_redirection())?;
         let target = Uri::try_from(location.as_bytes()).ok()?;
-        // `//host/path` names a host, although it is read as a path.
+        // `//host/path` refers to another host, although it is parsed as a path.
         if target.path().starts_with("//") {
             return None;
         }
@@ -88,8 +90,8 @@ impl Asked {
         let host = host.or_else(|| self.uri.host()).unwrap_or_default();
         let is_same_host =
             target.authority().is_none_or(|it| it.as_str().eq_ignore_ascii_case(host));
-        // Only a redirect from HTTP to HTTPS leads elsewhere. One from HTTPS to HTTP does not,
-        // because the proxy sends the client back to HTTPS.
+        // A change of scheme counts as a different target only from HTTP to HTTPS. A redirect from
+        // HTTPS to HTTP does not, because the proxy sends the client back to HTTPS.
         let is_upgrade = !self.is_secure && target.scheme_str() == Some("https");
         (is_same_host && !is_upgrade).then_some(target)
     }

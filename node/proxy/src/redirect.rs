@@ -1,4 +1,4 @@
-//! Redirects by a regular expression, which Traefik's labels can ask for.
+//! Redirects based on regular expressions, which can be configured with Traefik's labels.
 
 use crate::headers::text;
 use crate::path::with_single_slashes;
@@ -8,7 +8,7 @@ use hyper::{Method, Response, StatusCode, header};
 use regex::{Regex, RegexBuilder};
 use shoal_model::route::RegexRedirect;
 
-/// The most bytes of the URL that a client is sent to.
+/// Maximum length of a redirect's target URL, in bytes.
 const LOCATION_BYTES_MAX: usize = 128 << 10;
 /// The most matches that are replaced in one URL. An expression may match at every byte of it.
 const MATCHES_MAX: usize = 16;

@@ -15,7 +15,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// For how long a request waits for a body that nobody needs.
+/// Timeout for reading and discarding a response body that is not needed.
 const DRAIN: Duration = Duration::from_secs(1);
 
 pub(crate) enum Content {
@@ -23,15 +23,15 @@ pub(crate) enum Content {
     Relayed(Incoming, Lease),
 }
 
-/// What lasts from a request's head to the end of its response.
+/// Per-request state that lives from the request's head to the end of its response.
 pub(crate) struct Ticket {
     pub(crate) open: Open,
     /// The request's permit under the limit on requests. A request that gets none is refused.
     pub(crate) permit: Option<Permit>,
     pub(crate) entry: Option<Box<Entry>>,
-    /// What forward authentication has set when it admitted the request.
+    /// The cookies that the forward authentication server set when it admitted the request.
     pub(crate) cookies: Vec<HeaderValue>,
-    /// The request has passed the logins of its route.
+    /// Whether the request has passed its route's authentication.
     pub(crate) is_admitted: bool,
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn text(status: StatusCode, text: String) -> Response<Content> {
     response
 }
 
-/// An answer of the proxy itself. It tells clients nothing about the cluster.
+/// Builds a response from the proxy itself. It reveals nothing about the cluster to clients.
 pub(crate) fn own(status: StatusCode) -> Response<Content> {
     let mut response = text(status, format!("{status}\n"));
     if status == StatusCode::UNAUTHORIZED {
@@ -54,8 +54,8 @@ pub(crate) fn own(status: StatusCode) -> Response<Content> {
     response
 }
 
-/// A page in HTML, or the proxy's own text if it is empty. No cache may keep it beyond the trouble
-/// that it tells of.
+/// Builds a response with an HTML page, or with the proxy's own text if `page` is empty. Caches
+/// must not keep it beyond the problem that it reports.
 pub(crate) fn page(status: StatusCode, page: &Bytes) -> Response<Content> {
     let mut response = text(status, format!("{status}\n"));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -67,7 +67,7 @@ pub(crate) fn page(status: StatusCode, page: &Bytes) -> Response<Content> {
     response
 }
 
-/// A backend's response, to be framed anew.
+/// Converts a backend's response for the client. The body is re-framed.
 pub(crate) fn relayed(
     mut response: Response<Incoming>,
     mut lease: Lease,
@@ -79,13 +79,14 @@ pub(crate) fn relayed(
         lease.stop_awaiting();
     }
     let status = response.status();
-    // A task that closes with an upload unread sends a reset. If only the close ends its refusal,
-    // that is no failure.
+    // A task that closes the connection without reading an upload sends a reset. If the task's
+    // refusal is delimited only by the close, that reset is not a failure.
     lease.ends_anyhow = status.as_u16() >= 300
         && response.version() != Version::HTTP_2
         && response.body().size_hint().exact().is_none()
         && !response.headers().contains_key(header::TRANSFER_ENCODING);
-    // A short body fits into the buffers, and so occupies no worker.
+    // A short body fits into the buffers, so a slow client can't tie up one of the task's workers
+    // with it.
     lease.is_watched = lease.is_watched
         && response.body().size_hint().exact().is_none_or(|length| length > BUFFER_BYTES as u64);
     lease.set_unread(true);
@@ -95,8 +96,8 @@ pub(crate) fn relayed(
     Ok(response.map(|body| Content::Relayed(body, lease)))
 }
 
-/// Reads a short body that nobody needs to its end, since only then the connection can carry the
-/// next request.
+/// Reads and discards a short response body, because the connection can be reused only after the
+/// body has been read completely.
 pub(crate) async fn drain(mut body: Incoming, mut lease: Lease) {
     let Some(link) = &mut lease.link else { return };
     let reading = async {

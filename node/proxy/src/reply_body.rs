@@ -10,7 +10,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// hyper moves this several times, so its large parts are boxed.
+/// hyper moves this value several times, so its large fields are boxed.
 pub(crate) struct Reply {
     pub(crate) content: Content,
     pub(crate) encoder: Option<Box<Encoder>>,

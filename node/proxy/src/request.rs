@@ -1,4 +1,5 @@
-//! One request from its head to the head of its response: route, guards, backend.
+//! Handles one request up to the head of its response: routing, access control, and forwarding to
+//! the backend.
 
 use crate::access_log::Entry;
 use crate::client_body::ClientBody;
@@ -89,7 +90,8 @@ pub(crate) async fn handle(
     let status = response.status();
     let is_own = matches!(response.body(), Content::Own(_));
     let is_malformed = is_own && matches!(status.as_u16(), 400 | 405 | 408 | 413);
-    // An unread body also ends the connection, because the next request can't be found behind it.
+    // An unread body also ends the connection, because the start of the next request can't be found
+    // without reading it.
     let is_last =
         is_malformed || connection.activity.has_unread_body() || *connection.is_stopping.borrow();
     if version != Version::HTTP_2 && !status.is_informational() && is_last {
@@ -103,15 +105,16 @@ pub(crate) async fn handle(
     }
     ticket.open.delivered();
     let mut response = response.map(|content| Reply { content, encoder, delivery, trace, ticket });
-    // The response is marked as HTTP/1.0. Otherwise hyper promises that client keep-alive, and then
-    // closes the connection.
+    // The response is marked as HTTP/1.0. Otherwise hyper would promise keep-alive to the HTTP/1.0
+    // client, and then close the connection.
     if version == Version::HTTP_10 && (is_last || response.body().size_hint().exact().is_none()) {
         *response.version_mut() = version;
     }
     response
 }
 
-/// Counts a visit at once, or returns what will count it when the body of its page has come.
+/// Counts a visit immediately, or returns a `Delivery` that counts it once the page's body has
+/// arrived.
 fn count_visit(mut visit: Visit, response: &mut Response<Content>) -> Option<Delivery> {
     let status = response.status();
     if let Content::Relayed(_, lease) = response.body() {
@@ -131,7 +134,7 @@ enum Direction {
     Challenge(String),
 }
 
-/// Brings the request into the one form that is matched and forwarded, and finds its route.
+/// Normalizes the request to the form that is both matched and forwarded, and finds its route.
 fn direct(
     connection: &Connection,
     request: &mut Request<ClientBody>,
@@ -188,7 +191,7 @@ fn direct(
     Ok(Direction::Route(route, client, id))
 }
 
-/// The status of a request that is for no task, whatever its host.
+/// Returns the status for a request that the proxy handles itself, regardless of its host.
 fn answer_without_route(request: &Request<ClientBody>) -> Option<StatusCode> {
     let is_unknown = |expectation: &[u8]| {
         !expectation.is_empty() && !expectation.eq_ignore_ascii_case(b"100-continue")
@@ -276,8 +279,8 @@ impl Passage<'_> {
             tls: self.route.options.task_tls.as_ref(),
             origin: Some(self.origin),
             sticky: sticky.as_deref(),
-            // No login is bound to the connection of a trusted proxy, because it carries the
-            // requests of many clients.
+            // Connection-based logins are not bound to a trusted proxy's connection, because it
+            // carries the requests of many clients.
             login: self.connection.permit.address().map(|_| &self.connection.login),
             limits: &shared.limits,
             tally: Some(self.tally),
@@ -297,8 +300,8 @@ impl Passage<'_> {
                 Box::pin(upgrade_request.grant(response, lease, self.connection)).await?
             }
             upgrade_request => {
-                // A backend that was asked for another protocol may have stopped reading HTTP,
-                // whatever it says.
+                // After an upgrade request, the backend may have stopped reading HTTP regardless of
+                // its response, so the connection is not reused.
                 lease.is_spoiled |= upgrade_request.is_some();
                 reply::relayed(response, lease)?
             }
@@ -309,8 +312,8 @@ impl Passage<'_> {
         Ok(response)
     }
 
-    /// Takes the request through the route's guards. `None` admits it, and otherwise the response
-    /// is the client's.
+    /// Applies the route's access control. Returns `None` if the request is admitted, and otherwise
+    /// the response for the client.
     async fn admit(
         &self,
         head: &mut Parts,
@@ -357,7 +360,8 @@ impl Passage<'_> {
         Ok(redirect.or_else(|| answer(Stage::AfterLogin, head)))
     }
 
-    /// `None` if the route has no such cookie, or the client has `sent` the right one.
+    /// Returns the sticky cookie to set. Returns `None` if the route has no sticky cookie, or if
+    /// the client has already `sent` the right one.
     fn sticky_cookie(&self, sent: Option<&[u8]>, token: &str) -> Option<HeaderValue> {
         let name = self.route.source.options.sticky_cookie.as_deref()?;
         let path = self.route.key.path.as_str();
@@ -413,8 +417,8 @@ impl Passage<'_> {
         forward_auth::ask(authority, &present, head, &mut ticket.cookies, &shared.limits).await
     }
 
-    /// The request as the task gets it, and whether by HTTP/2. Its framing follows from the body
-    /// alone.
+    /// Builds the request for the task, and returns whether it uses HTTP/2. Its framing is
+    /// determined only by the body.
     fn outgoing(
         &self,
         mut head: Parts,
@@ -456,7 +460,7 @@ impl Passage<'_> {
                 .authority(host.as_bytes());
             head.uri = uri.build().map_err(|_| StatusCode::BAD_REQUEST)?;
         }
-        // A call of gRPC may be a stream on which the client has nothing to say for long.
+        // A gRPC call may be a stream on which the client sends nothing for a long time.
         let silence = if is_grpc { limits.stream_silence } else { limits.client_silence };
         let rules = Rules { bytes_max, silence, is_http2: head.version == Version::HTTP_2 };
         // hyper passes `100 Continue` on only from HTTP/1.1 to HTTP/1.1.
@@ -477,7 +481,8 @@ impl Passage<'_> {
     }
 }
 
-/// Says how long the body is, whatever the client has said. `is_http2` is the task's protocol.
+/// Sets the framing headers from the actual body, ignoring what the client declared. `is_http2` is
+/// the task's protocol.
 fn set_framing(head: &mut Parts, body: &ClientBody, is_http2: bool) {
     let had_length = head.headers.remove(header::CONTENT_LENGTH).is_some();
     if body.is_end_stream() {

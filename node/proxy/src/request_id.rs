@@ -1,4 +1,5 @@
-//! Gives each request of a route an id, which its task, its page of error and its record share.
+//! Assigns each routed request an id, which is passed to the task and appears in the error page and
+//! the failure record.
 
 use crate::headers::{self, text};
 use crate::reply::Content;
@@ -10,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 const SHOAL_REQUEST_ID: HeaderName = HeaderName::from_static("x-shoal-request-id");
-/// Stands for the id in a route's own pages.
+/// The placeholder for the id in a route's custom pages.
 const PLACEHOLDER: &str = "{request_id}";
 
 /// Makes ids from a counter and a random key. That takes no system call, and an id does not tell a
@@ -22,8 +23,8 @@ pub(crate) struct RequestIds {
 }
 
 impl RequestIds {
-    /// Puts a new id into the headers of a request. If the client has sent its own, that stays,
-    /// since some callers sign it, and the new one gets another header.
+    /// Adds a new id to the headers of a request. If the client sent its own id, that header is
+    /// kept, since some callers sign it, and the new id goes into another header.
     pub(crate) fn assign(&self, headers: &mut HeaderMap) -> RequestId {
         let count = self.count.fetch_add(2, Relaxed);
         let [high, low] = [count, count + 1].map(|half| u128::from(self.key.hash_one(half)));
@@ -38,7 +39,7 @@ impl RequestIds {
     }
 }
 
-/// Tells the client the id of a request that has failed. A task's body stays as it is.
+/// Reports the id of a failed request to the client. A body that comes from a task is not changed.
 pub(crate) fn show(id: RequestId, response: &mut Response<Content>) {
     if response.status().as_u16() < 400 {
         return;

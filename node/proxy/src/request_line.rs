@@ -1,16 +1,17 @@
-//! Escapes the bytes of a request's target that hyper refuses, before hyper sees them. Pure.
+//! Escapes the bytes in a request target that hyper would reject, before hyper sees them. Does no
+//! I/O.
 //!
-//! Scripts send queries such as `up{job="a"}` as they are, and other proxies serve them.
+//! Scripts send queries such as `up{job="a"}` unescaped, and other proxies accept them.
 //!
-//! *Invariant:* nothing changes from the first space or line end after the method on. So hyper
-//! alone decides where a head or a body ends.
+//! *Invariant:* only the target is changed. Everything from the first space or line end that
+//! follows it is left alone, so only hyper decides where a head or a body ends.
 
 use crate::path::escape_byte;
 
-/// Follows the target of one request, which may arrive in several pieces.
+/// Escapes the target of one request, which may arrive in several chunks.
 #[derive(Default)]
 pub struct Escaper {
-    /// Where the last piece has ended. `None` is behind the target.
+    /// The part of the request line in which the last chunk ended. `None` means past the target.
     part: Option<Part>,
 }
 
@@ -23,21 +24,22 @@ enum Part {
 }
 
 impl Escaper {
-    /// Takes the first piece of a request's head. Returns what replaces it, or `None` if it stays
-    /// as it is.
+    /// Processes the first chunk of a request head. Returns its replacement, or `None` if it is
+    /// unchanged.
     pub fn begin(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
         self.part = Some(Part::Method);
         self.resume(piece)
     }
 
-    /// Takes any piece of the connection's bytes after the first of a head. Returns what replaces
-    /// it, or `None` if it stays as it is.
+    /// Processes any later chunk of the connection's bytes. Returns its replacement, or `None` if
+    /// it is unchanged.
     pub fn resume(&mut self, piece: &[u8]) -> Option<Vec<u8>> {
         let start = self.skip_to_target(piece)?;
         self.escape(piece, start)
     }
 
-    /// Where in the piece the target goes on. `None` if the piece has nothing of it.
+    /// Returns the offset in the chunk at which the target starts or continues, or `None` if the
+    /// chunk contains no part of the target.
     fn skip_to_target(&mut self, piece: &[u8]) -> Option<usize> {
         for (start, byte) in piece.iter().enumerate() {
             self.part = match (self.part?, *byte) {

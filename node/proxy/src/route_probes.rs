@@ -1,4 +1,4 @@
-//! Probes each of some routes once, for a deployment that checks its outcome.
+//! Probes each of the given routes once, so that a deployment can check its outcome.
 //!
 //! The daemon's connection to the proxy takes one request at a time, and must stay free for new
 //! states. So the probes run in the background, and the daemon polls for their result.
@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use tokio::time::timeout;
 
-/// The most questions that are worked on. A further one ends the oldest.
+/// Maximum number of probe requests in progress. A further request cancels the oldest.
 const QUESTIONS_MAX: usize = 16;
 
 struct Question {
@@ -22,12 +22,13 @@ struct Question {
     _work: AbortOnDropHandle<()>,
 }
 
-/// The questions whose results have not been fetched yet.
+/// The probe requests whose results have not been fetched yet.
 #[derive(Default)]
 pub(crate) struct RouteProbes(VecDeque<Question>);
 
 impl RouteProbes {
-    /// Begins the probes of a new question. Returns the responses once all probes have ended.
+    /// Starts the probes if the request is new. Returns the responses once all probes have
+    /// finished.
     pub(crate) fn poll(&mut self, table: &Table, asked: &ProbeRoutes) -> Option<RouteResponses> {
         if let Some(index) = self.0.iter().position(|known| known.id == asked.id) {
             let responses = self.0.get(index)?.result.get()?.clone();
@@ -50,7 +51,8 @@ impl RouteProbes {
     }
 }
 
-/// `None` if the route has no ready task. The random `choice` selects one.
+/// Probes one of the route's ready tasks, selected by the random `choice`. Returns `None` if there
+/// is no ready task.
 async fn respond(route: Arc<Route>, choice: u64) -> Option<(RouteKey, Option<u16>)> {
     let tasks = route.service.tasks();
     let index = choice.checked_rem(tasks.len() as u64)?;

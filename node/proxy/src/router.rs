@@ -1,11 +1,13 @@
-//! From a host and a path to a route. Pure, and as fast with thousands of hosts as with one.
+//! Maps a host and a path to a route. Does no I/O, and is as fast with thousands of hosts as with
+//! one.
 
 use crate::path::{has_unclear_parameter, is_below, loosely, with_single_slashes, without_prefix};
 use shoal_model::route::Priority;
 use std::borrow::Cow;
 use std::collections::HashMap;
 
-/// The host of a `Host` header, in lower case, without port and final dot. `None` if it is no host.
+/// Returns the host of a `Host` header in lowercase, without the port and the trailing dot. Returns
+/// `None` if it is not a valid host.
 pub fn host_name(authority: &str) -> Option<Cow<'_, str>> {
     let name = match authority.rsplit_once(':') {
         Some((name, port)) if port.len() <= 5 && port.bytes().all(|b| b.is_ascii_digit()) => name,
@@ -28,7 +30,7 @@ pub fn host_name(authority: &str) -> Option<Cow<'_, str>> {
     })
 }
 
-/// Values by host name. `*.example.com` stands for one more label, as in a certificate.
+/// Values by host name. `*.example.com` matches exactly one additional label, as in a certificate.
 pub(crate) struct Hosts<T> {
     exact: HashMap<String, T>,
     wildcards: HashMap<String, T>,
@@ -48,21 +50,23 @@ impl<T> Hosts<T> {
         }
     }
 
-    /// The value of the name itself, and then that of its wildcard.
+    /// Returns the value for the exact name, and then the value for the matching wildcard.
     pub(crate) fn matching(&self, host: &str) -> impl Iterator<Item = &T> {
         let wildcard = std::iter::once_with(move || self.wildcards.get(host.split_once('.')?.1));
         self.exact.get(host).into_iter().chain(wildcard.flatten())
     }
 }
 
-/// Chooses a route: a host's own before those of its wildcard, and of these the longest prefix. If
-/// that one has a [`Priority`], the highest rank that matches wins.
+/// Chooses a route. Routes for the exact host take precedence over wildcard routes, and among those
+/// the longest prefix wins. If the winning route has a [`Priority`], the matching route with the
+/// highest priority is chosen instead.
 pub struct Router<T>(Hosts<Vec<Entry<T>>>);
 
 struct Entry<T> {
     prefix: String,
     matching: Matching,
-    /// The prefix as a lenient backend reads it, if the route keeps somebody out.
+    /// The prefix as a lenient backend would interpret it. Set only if the route has access
+    /// control.
     guarded: Option<String>,
     route: T,
 }
@@ -88,8 +92,8 @@ pub struct Matching {
 pub enum Found<T> {
     Route(T),
     Nothing,
-    /// A lenient backend would take the path for one below a guarded route, whose guard it is about
-    /// to miss.
+    /// A lenient backend would interpret the path as being below a route with access control, which
+    /// this request would bypass.
     Ambiguous,
 }
 
@@ -109,7 +113,8 @@ impl<T> Router<T> {
         entries.insert(at, Entry { prefix, matching, guarded, route });
     }
 
-    /// Takes the results of [`host_name`] and [`normalize`](crate::path::normalize).
+    /// Finds the route. `host` and `path` must be the results of [`host_name`] and
+    /// [`normalize`](crate::path::normalize).
     pub fn find(&self, host: &str, path: &str) -> Found<&T> {
         self.find_among(host, path, &|_| true)
     }
@@ -121,8 +126,8 @@ impl<T> Router<T> {
             Found::Nothing => return Found::Nothing,
             Found::Ambiguous => return Found::Ambiguous,
         };
-        // Without `/api`, a task can't tell `/apiadmin` from `/api/admin`, which may have a route
-        // of its own.
+        // Once the prefix `/api` is stripped, a task can't distinguish `/apiadmin` from
+        // `/api/admin`, which may have a route of its own.
         if entry.matching.is_stripped && !is_below(path, &entry.prefix) {
             let twin = without_prefix(path, &entry.prefix)
                 .map(|rest| self.first(host, &format!("{}{rest}", entry.prefix), takes));
@@ -130,8 +135,8 @@ impl<T> Router<T> {
                 return Found::Ambiguous;
             }
         }
-        // Traefik merges slashes before it chooses a router. So the path is ambiguous if it would
-        // then reach another, ranked route.
+        // Traefik merges slashes before it chooses a router. So the path is ambiguous if merging
+        // its slashes would select a different route that has a priority.
         if path.contains("//")
             && let Found::Route(other) = self.first(host, &with_single_slashes(path), takes)
             && other.matching.rank.is_some()
@@ -160,7 +165,8 @@ impl<T> Router<T> {
                 Some((best, own)) => own > best,
                 None => at < place,
             };
-            // Like Traefik's, a guard of `/admin/` leaves `/admin` to the next route.
+            // As in Traefik, a protected route for `/admin/` does not cover `/admin`, which falls
+            // through to the next route.
             if comes_first && path != entry.prefix {
                 let (loose, is_unclear) =
                     reading.get_or_insert_with(|| (loosely(path), has_unclear_parameter(path)));
@@ -188,7 +194,7 @@ impl<T> Entry<T> {
         })
     }
 
-    /// Both arguments are as a lenient backend reads them.
+    /// Both arguments must be in the form in which a lenient backend would interpret them.
     fn covers_loosely(&self, path: &str, prefix: &str) -> bool {
         if self.matching.is_exact {
             return path == prefix;

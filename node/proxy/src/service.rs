@@ -1,9 +1,9 @@
-//! The tasks of one service, and the choice among them.
+//! The tasks of one service, and load balancing among them.
 //!
-//! While two versions run, their requests decide whether the release stays. A client that could
-//! target one version could make it look bad, by sending it requests that fail in both. So the
-//! version is drawn at random, and a request counts for release analysis only if that draw alone
-//! chose its version.
+//! While two versions run, the outcomes of their requests decide whether the release is kept. A
+//! client that could target one version could make it look bad, by sending it requests that would
+//! fail in both. So the version is drawn at random, and a request counts for release analysis only
+//! if that draw alone chose its version.
 
 use crate::locality::{Locality, Outcome};
 use crate::meter::KnownPaths;
@@ -17,17 +17,19 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// A service that has had no request for this long is quiet, and its updates wait for none.
+/// A service that has had no request for this long counts as idle, and its updates don't wait for
+/// further requests.
 const QUIET_AFTER: Duration = Duration::from_secs(10);
 
-/// The places of the versions in [`Members::groups`].
+/// The indexes of the versions in [`Members::groups`].
 const OLD: usize = 0;
 const NEW: usize = 1;
 /// The index in `Service::turns` of the round-robin counter for [`Members::local`], after those of
 /// the two groups.
 const LOCAL: usize = 2;
 
-/// Lives for as long as the service is in the state, so a request that is held sees new tasks.
+/// Lives for as long as the service is in the state, so a request that is waiting for a task sees
+/// new tasks.
 #[derive(Default)]
 pub(crate) struct Service {
     members: watch::Sender<Members>,
@@ -50,7 +52,7 @@ struct Members {
     groups: [Vec<Arc<Task>>; 2],
     /// The tasks on this node, if they may be preferred to others.
     local: Vec<Arc<Task>>,
-    /// The last tasks of a version that has left, which may still [linger](Task::lingers).
+    /// The last tasks of a version that was removed, which may still [linger](Task::lingers).
     last: Vec<Arc<Task>>,
 }
 
@@ -59,14 +61,14 @@ impl Members {
         self.groups.iter().all(|tasks| !tasks.is_empty())
     }
 
-    /// Has the lease [watched](Lease::is_watched) if two versions run.
+    /// Marks the lease as [watched](Lease::is_watched) if two versions run.
     fn watched(&self, mut lease: Lease) -> Lease {
         lease.is_watched = self.has_two_versions();
         lease
     }
 
-    /// Chooses between a task of each version. A canary has its share, and otherwise each task has
-    /// the same.
+    /// Chooses at random between a task of the old version and one of the new. A canary gets its
+    /// configured percentage; otherwise every task gets an equal share.
     fn draw(&self, old: &Arc<Task>, new: &Arc<Task>) -> Lease {
         let (share, whole) = match self.source.canary_percent {
             0 if new.is_backed_up() && new.active() > old.active() => return old.lease(),
@@ -87,8 +89,9 @@ fn preferable(groups: &[Vec<Arc<Task>>; 2]) -> Vec<Arc<Task>> {
     all().filter(|task| has_choice && task.is_local).cloned().collect()
 }
 
-/// A number that no client can foresee: a counter, hashed with a secret key. In a static program
-/// the crate `rand` opens `/dev/urandom`, which the proxy must not.
+/// Returns a number that no client can predict: a counter, hashed with a secret key. The `rand`
+/// crate is not used, because in a static binary it opens `/dev/urandom`, which the proxy is not
+/// allowed to do.
 fn random_below(bound: usize) -> usize {
     static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     static DRAWS: AtomicUsize = AtomicUsize::new(0);
@@ -100,15 +103,16 @@ fn is_among(task: &Arc<Task>, tasks: &[Arc<Task>]) -> bool {
 }
 
 impl Service {
-    /// Returns the tasks that have left. Only one that lingers is chosen after this call.
+    /// Updates the tasks, and returns those that were removed. After this call, a removed task is
+    /// chosen only while it lingers.
     pub(crate) fn update(&self, backends: &Backends) -> Vec<Arc<Task>> {
         if self.members.borrow().source == *backends {
             return Vec::new();
         }
         let mut old: HashMap<_, _> =
             self.tasks().into_iter().map(|task| ((task.id, task.address), task)).collect();
-        // The counters are reset when a canary begins, because the counts of two versions compare
-        // only if they begin at the same time.
+        // The counters are reset when a canary begins, because the counts of two versions are
+        // comparable only if they start at the same time.
         if self.members.borrow().source.canary_percent == 0 && backends.canary_percent > 0 {
             old.values().for_each(|task| task.reset_counters());
         }
@@ -138,8 +142,9 @@ impl Service {
         left
     }
 
-    /// If the last tasks of one of two versions have `left`, lets them linger, unless the service
-    /// has had no recent client who could need their files. Returns all tasks that linger.
+    /// If `left` contains the last tasks of one of two versions, lets them linger to serve their
+    /// version's files, unless the service has had no recent client who could need those files.
+    /// Returns all lingering tasks.
     fn linger(&self, left: &[Arc<Task>], staying: &Backends) -> Vec<Arc<Task>> {
         let members = self.members.borrow();
         if members.has_two_versions() && !staying.tasks.is_empty() && self.is_visited() {
@@ -175,9 +180,9 @@ impl Service {
         drop(self.members.subscribe().changed().await);
     }
 
-    /// Chooses the task of the `sticky` token, or else a version and its next task, which may be
-    /// one on this node. Tasks that were `tried` are left out, and those that could not be reached
-    /// at `port` lately come last.
+    /// Chooses the task that the `sticky` token identifies. Otherwise chooses a version and then
+    /// its next task, which may be a local one. Tasks in `tried` are excluded, and tasks that were
+    /// recently unreachable at `port` come last.
     pub(crate) fn choose(
         &self,
         port: u16,
@@ -216,8 +221,8 @@ impl Service {
         tried: &[Arc<Task>],
     ) -> Option<Lease> {
         let members = self.members.borrow();
-        // The other group is found by version, because `task` may have left its group since it was
-        // chosen, even as the last of its version.
+        // The other group is found by version, because `task` may have been removed from its group
+        // since it was chosen, and may even have been the last task of its version.
         let is_other = |group: &usize| {
             members.groups[*group].iter().all(|other| other.version != task.version)
         };
@@ -230,7 +235,7 @@ impl Service {
         serving.or(lingering).map(|task| members.watched(task.lease()))
     }
 
-    /// Whether another version than that of `task` may have what it lacks.
+    /// Whether there may be another version that has a file which `task` lacks.
     pub(crate) fn may_have_other_version(&self, task: &Task) -> bool {
         let members = self.members.borrow();
         members.has_two_versions()
@@ -238,7 +243,7 @@ impl Service {
             || members.last.iter().any(|it| it.lingers())
     }
 
-    /// The less busy of a group's next two tasks in turn.
+    /// Returns the less busy of a group's next two tasks in round-robin order.
     fn next_of<'a>(
         &self,
         members: &'a Members,
@@ -256,8 +261,8 @@ impl Service {
         usable.take(2).min_by_key(|task| task.active())
     }
 
-    /// Chooses for a request that can't be repeated. Such a request is not spent on finding out
-    /// whether a task is still starting, if another task can take it.
+    /// Chooses a task for a request that can't be retried. A task that may still be starting is
+    /// avoided if another task can take the request.
     pub(crate) fn choose_for_one_try(
         &self,
         port: u16,
@@ -266,8 +271,8 @@ impl Service {
     ) -> Option<Lease> {
         let mut first = self.choose(port, sticky, tried)?;
         if !first.task.seems_starting() {
-            // While a starting task of the new version is spared the requests that can't be
-            // repeated, they must not count for the old version either.
+            // While non-retryable requests avoid a starting task of the new version, they must not
+            // count for the old version's release analysis either.
             let members = self.members.borrow();
             let is_new_spared = members.has_two_versions()
                 && members.groups[NEW].iter().any(|task| task.seems_starting());

@@ -29,7 +29,8 @@ pub(crate) struct Shared {
     pub(crate) request_ids: RequestIds,
     pub(crate) failures: Failures,
     pub(crate) log: Option<SyncSender<String>>,
-    /// Each listener and connection holds a receiver, so the channel closes with the last of them.
+    /// Each listener and connection holds a receiver, so the channel closes when the last of them
+    /// ends.
     pub(crate) is_stopping: watch::Sender<bool>,
 }
 
@@ -39,7 +40,7 @@ impl Shared {
     }
 }
 
-/// A client's connection. A tunnel keeps it, and so counts as one.
+/// A client's connection. A tunnel keeps this alive, and so counts as a connection.
 pub(crate) struct Connection {
     pub(crate) shared: Arc<Shared>,
     pub(crate) peer: Peer,
@@ -47,7 +48,7 @@ pub(crate) struct Connection {
     pub(crate) is_stopping: watch::Receiver<bool>,
     pub(crate) permit: Permit,
     pub(crate) login: Login,
-    /// A load balancer has opened it without the PROXY protocol that it must speak. It may only
-    /// check this node.
+    /// Whether a load balancer opened the connection without the required PROXY header. Such a
+    /// connection may only be used for health checks of this node.
     pub(crate) is_only_for_checks: bool,
 }

@@ -1,5 +1,5 @@
-//! An [`IngressState`] in the form that requests use. A new table shares with the old one all that
-//! has not changed.
+//! An [`IngressState`] compiled for use on the request path. A new table shares everything
+//! unchanged with the old one.
 
 use crate::headers::is_forgeable;
 use crate::meter::{FrontPage, MeterSlot};
@@ -47,10 +47,10 @@ pub(crate) struct Route {
     /// for one, nobody is admitted.
     pub(crate) authority: Option<Authority>,
     pub(crate) response_headers: Vec<(HeaderName, HeaderValue)>,
-    /// The headers that a login sets on any route of the service. Its tasks believe them, so no
-    /// client may send them.
+    /// The headers that authentication sets on any route of the service. The service's tasks trust
+    /// them, so no client may send them.
     pub(crate) login_headers: Vec<HeaderName>,
-    /// `None` if they can't be compiled: nobody is admitted.
+    /// `None` if the redirects can't be compiled, in which case all requests are denied.
     pub(crate) redirects: Option<Redirects>,
     pub(crate) options: Options,
     pub(crate) meter: MeterSlot,
@@ -73,8 +73,8 @@ pub(crate) struct Authority {
 }
 
 impl Table {
-    /// The table after this one. Services that both have change at once. Also returns the tasks
-    /// that have left them.
+    /// Builds the next table. Services that are in both tables are updated immediately. Also
+    /// returns the tasks that were removed from those services.
     pub(crate) fn next(
         &self,
         state: &IngressState,
@@ -141,8 +141,8 @@ impl Table {
         (next, removed)
     }
 
-    /// Empties the services that `next` lacks, and returns their tasks. `next` must be in force
-    /// already, so that requests find where their routes have gone.
+    /// Removes all tasks from the services that `next` lacks, and returns those tasks. `next` must
+    /// already be active, so that requests can find the new targets of their routes.
     pub(crate) fn retire(&self, next: &Self) -> Vec<Arc<Task>> {
         let gone = self.services.iter().filter(|(id, _)| !next.services.contains_key(id));
         gone.flat_map(|(_, service)| service.update(&Backends::default())).collect()
@@ -156,8 +156,9 @@ impl Table {
         self.services.get(&id)
     }
 
-    /// The route that replaces `old`, a route of an earlier table. `None` if its guards have
-    /// changed, because a request that passed the old ones must not use it.
+    /// Returns the route that replaces `old`, a route of an earlier table. Returns `None` if the
+    /// access control has changed, because a request that passed the old rules must not use the new
+    /// route.
     pub(crate) fn successor(&self, old: &Route) -> Option<Arc<Route>> {
         let new = self.routes.get(&old.key)?;
         let is_alike = new.source.options == old.source.options
@@ -292,8 +293,8 @@ impl Authority {
 }
 
 impl Route {
-    /// Whether the route is one for this client and this kind of connection. If not, the next one
-    /// may be.
+    /// Whether the route applies to this client and this kind of connection. If not, the next
+    /// matching route may apply.
     pub(crate) fn takes(&self, client: IpAddr, is_tls: bool) -> bool {
         let only = &self.key.only;
         let is_plain = self.source.options.labels.rank.is_some_and(|rank| rank.is_plain);
@@ -306,7 +307,7 @@ impl Route {
         Target { service: Arc::clone(&self.service), port: self.source.port }
     }
 
-    /// The scheme in which the tasks are asked.
+    /// The URL scheme of requests to the tasks.
     pub(crate) fn scheme(&self) -> &'static str {
         if self.source.options.task_tls { "https" } else { "http" }
     }

@@ -6,7 +6,8 @@ use shoal_model::route::request_counts::RequestCounts;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The requests of one route since they were last taken. The key is `None` if no task was chosen.
+/// The request counts of one route since they were last collected, by version. The key is `None` if
+/// no task was chosen.
 #[derive(Default)]
 pub(crate) struct Tallies(Mutex<BTreeMap<Option<u64>, RequestCounts>>);
 
@@ -17,7 +18,7 @@ pub(crate) struct Tally<'a> {
     tallies: &'a Tallies,
     started: Instant,
     version: Mutex<Option<u64>>,
-    /// The status, and how long after the start it has come.
+    /// The response status, and the time from the start of the request until it arrived.
     answer: Option<(u16, Duration)>,
 }
 
@@ -32,7 +33,8 @@ impl Tallies {
 }
 
 impl Tally<'_> {
-    /// The request goes to a task of this version. After a retry, the last one counts.
+    /// Records that the request goes to a task of this version. After a retry, the last version
+    /// counts.
     pub(crate) fn goes_to(&self, version: u64) {
         *self.version.lock() = Some(version);
     }

@@ -16,21 +16,21 @@ use tokio::time::Instant;
 
 /// How long an idle connection to a task is kept. Node.js closes one after 5 s.
 const IDLE: Duration = Duration::from_secs(4);
-/// How long a connection may have idled and still carry a request that can't be repeated. gunicorn
-/// closes an idle connection after 2 s, and the request must not race with that close.
+/// Maximum idle time of a connection that is reused for a non-retryable request. gunicorn closes an
+/// idle connection after 2 s, and the request must not race with that close.
 const IDLE_FOR_UNREPEATABLE: Duration = Duration::from_secs(1);
 const IDLE_LINKS_MAX: usize = 1024;
-/// For so long a task of a new version is on trial. The leader has decided about one that hangs, or
-/// never starts, by then.
+/// How long a task of a new version is under evaluation. By then, the leader has made its decision
+/// about a task that hangs or never starts.
 const EVALUATED_FOR: Duration = Duration::from_secs(60);
-/// A task that has said that it is starting is believed for so long, unless it gives another
-/// answer.
+/// How long a task is assumed to be starting after a response that says so, unless it sends a
+/// different response.
 const STARTING_BELIEVED_FOR: Duration = Duration::from_secs(5);
-/// This many open requests are enough to show that a new version hangs, compared with about as many
-/// that the old one has served, even if any one path is left out of the count.
+/// This many open requests are enough to show that a new version hangs, given that the old version
+/// has served about as many. That holds even if any one path is excluded from the count.
 const OPEN_FOR_OUTCOME: u64 = 48;
-/// How long the last tasks of a version are still asked for files after they have left. A browser
-/// asks for the files of a page within this time.
+/// How long the last tasks of a version still get requests for files after their removal. A browser
+/// requests the files of a page within this time.
 const LINGER: Duration = Duration::from_secs(3);
 
 pub(crate) struct Task {
@@ -46,19 +46,21 @@ pub(crate) struct Task {
     pub(crate) meter: MeterSlot,
     pub(crate) vitals: Vitals,
     active: AtomicU64,
-    /// The active requests that will end on their own, so that a stop of the task waits for them.
+    /// The number of active requests that will end on their own. Stopping the task waits for them.
     awaited: AtomicU64,
-    /// The [watched](Lease::is_watched) responses that wait for their clients to read on.
+    /// The number of [watched](Lease::is_watched) responses that are waiting for their clients to
+    /// read more.
     unread: AtomicU64,
     requests: AtomicU64,
     errors: AtomicU64,
-    /// It has answered a client or a probe, so its program has loaded.
+    /// Whether the task has responded to a client or a probe, which shows that its program has
+    /// loaded.
     has_answered: AtomicBool,
-    /// When it said that it is starting, if that was its last answer.
+    /// When the task responded that it is starting, if that was its last response.
     said_starting_at: Mutex<Option<Instant>>,
-    /// When it joined tasks of an older version, if it did.
+    /// When the task was added alongside tasks of an older version, if it was.
     pub(crate) released_at: OnceLock<Instant>,
-    /// When it left as one of the last tasks of its version, if it did.
+    /// When the task was removed, if it was one of the last tasks of its version.
     pub(crate) lingers_since: OnceLock<Instant>,
     is_removed: AtomicBool,
     pool: Mutex<Pool>,
@@ -104,7 +106,7 @@ impl Task {
         })
     }
 
-    /// Where the task takes the requests of a route that names `port`.
+    /// Returns the task's socket address for a route that targets `port`.
     pub(crate) fn socket(&self, port: u16) -> SocketAddr {
         let moved = self.moved_port.lock().filter(|moved| moved.new == port);
         SocketAddr::new(self.address, moved.map_or(port, |moved| moved.old))
@@ -133,10 +135,11 @@ impl Task {
         self.active.load(SeqCst)
     }
 
-    /// Whether a task of a new version has so many open requests that more would only wait.
+    /// Whether a task of a new version has so many open requests that further ones would only queue
+    /// up.
     ///
-    /// One whose requests hang must get enough of them for release analysis. But one that has not
-    /// answered at all may still be loading, and is assessed by probes instead.
+    /// A task whose requests hang must get enough requests for release analysis. But a task that
+    /// has never responded may still be loading, and is assessed by probes instead.
     pub(crate) fn is_backed_up(&self) -> bool {
         self.active() >= if self.has_answered.load(Relaxed) { OPEN_FOR_OUTCOME } else { 1 }
     }
@@ -150,28 +153,31 @@ impl Task {
         self.released_at.get().is_some_and(|at| at.elapsed() < EVALUATED_FOR)
     }
 
-    /// Whether this answer means that a task of a new version is still starting. A web server in
-    /// front of a program listens at once, and answers so until that program is up.
+    /// Whether this status means that a task of a new version is still starting. A web server in
+    /// front of a program listens immediately, and responds with such a status until the program is
+    /// up.
     pub(crate) fn is_starting(&self, status: StatusCode) -> bool {
         matches!(status, StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE)
             && self.is_just_released()
     }
 
-    /// Whether its last answer, a moment ago, was that it [is starting](Self::is_starting).
+    /// Whether the task's last response was recent and showed that it
+    /// [is starting](Self::is_starting).
     pub(crate) fn seems_starting(&self) -> bool {
         self.is_just_released()
             && self.said_starting_at.lock().is_some_and(|at| at.elapsed() < STARTING_BELIEVED_FOR)
     }
 
-    /// Counts the answer to a client or a probe for the task's version. That of a task which is
-    /// starting counts as none.
+    /// Counts a response to a client or a probe for the task's version. If the task is still
+    /// starting, the request counts as unanswered.
     pub(crate) fn evaluate(&self, attempt: Attempt, status: StatusCode) {
         if self.note_status(status) {
             attempt.end(status.is_server_error());
         }
     }
 
-    /// Notes what a status says about the task's start. Returns whether the task is past that.
+    /// Records whether a status shows that the task is still starting. Returns `true` if it has
+    /// finished starting.
     pub(crate) fn note_status(&self, status: StatusCode) -> bool {
         let is_starting = self.is_starting(status);
         if self.is_just_released() {
@@ -197,7 +203,7 @@ impl Task {
         TaskCounters { requests: self.requests.load(Relaxed), errors: self.errors.load(Relaxed) }
     }
 
-    /// Other tasks are preferred at this port for that long.
+    /// Prefers other tasks for `port` for the given `time`.
     pub(crate) fn avoid(&self, port: u16, time: Duration) {
         let (mut pool, now) = (self.pool.lock(), Instant::now());
         pool.avoided_until.retain(|_, until| now < *until);
@@ -209,7 +215,7 @@ impl Task {
         self.pool.lock().avoided_until.get(&port).is_some_and(|until| Instant::now() < *until)
     }
 
-    /// Closes the idle connections, since many servers wait for them when they stop.
+    /// Closes the idle connections, since many servers wait for them to close before shutting down.
     pub(crate) fn remove(&self) {
         self.is_removed.store(true, SeqCst);
         self.pool.lock().idle.clear();
@@ -219,7 +225,8 @@ impl Task {
         self.is_removed.load(SeqCst)
     }
 
-    /// Whether the task has left, but is still asked for the files of its last pages.
+    /// Whether the task was removed, but still gets requests for the files that its last pages
+    /// reference.
     pub(crate) fn lingers(&self) -> bool {
         self.lingers_since.get().is_some_and(|since| since.elapsed() < LINGER)
     }
@@ -246,7 +253,8 @@ impl Task {
         }
     }
 
-    /// Closes connections that have idled. It runs only while the task is in use.
+    /// Periodically closes connections that have been idle for too long. Runs only while the task
+    /// is in use.
     async fn sweep(self: Arc<Self>) {
         loop {
             tokio::time::sleep(IDLE / 2).await;
@@ -260,22 +268,25 @@ impl Task {
     }
 }
 
-/// One request's claim on a task. When it ends, its connection is kept if it is clean.
+/// Marks a task as in use by one request. When the lease ends, its connection is kept for reuse if
+/// it is in a clean state.
 pub(crate) struct Lease {
     pub(crate) task: Arc<Task>,
     pub(crate) link: Option<Link>,
-    /// The connection is reset in any case.
+    /// Whether the connection must be reset instead of being reused.
     pub(crate) is_spoiled: bool,
-    /// The response's body is whole however the connection ends.
+    /// Whether the response's body counts as complete no matter how the connection ends.
     pub(crate) ends_anyhow: bool,
-    /// The request, if its answer is a page. That counts only when its body has come.
+    /// The attempt, if the response is a page. A page is counted only when its body has arrived.
     pub(crate) page: Option<Attempt>,
-    /// The request counts for the task's version, because the client had no say in that choice.
+    /// Whether the request counts for release analysis of the task's version, which it does if the
+    /// client could not influence the choice of version.
     pub(crate) is_evaluated: bool,
-    /// Two versions run, so it matters whether the client [holds the task](Task::is_held).
+    /// Whether two versions run, in which case it matters whether a slow client
+    /// [holds the task](Task::is_held).
     pub(crate) is_watched: bool,
     is_unread: bool,
-    /// The task of the other version that was chosen for the request, and answered 404.
+    /// The task of the other version that was first chosen for the request, and returned 404.
     pub(crate) stands_in_for: Option<Arc<Task>>,
     is_awaited: bool,
 }
@@ -299,15 +310,15 @@ impl Lease {
         self.task.meter.begin(origin.filter(|_| self.is_evaluated))
     }
 
-    /// The token of the task that a sticky client stays with. One file from the other version must
-    /// not move its session there.
+    /// Returns the token of the task that a sticky client stays with. Fetching a single file from
+    /// the other version must not move the client's session to that version.
     pub(crate) fn sticky_token(&self) -> &str {
         &self.stands_in_for.as_ref().unwrap_or(&self.task).token
     }
 
     /// Keeps a shared HTTP/1 connection from being reused. A task that refuses a body may not have
-    /// read it, and would take it for the next client's request. A connection that only one client
-    /// can use is kept, since its login takes several refusals.
+    /// read it, and would parse it as the next client's request. A connection that only one client
+    /// can use is kept, since a connection-based login involves several refusals.
     pub(crate) fn note_refused_body(&mut self) {
         let is_shared = |link: &Link| !link.kind.is_http2 && link.kind.owner.is_none();
         self.is_spoiled |= self.link.as_ref().is_some_and(is_shared);
@@ -354,7 +365,7 @@ impl Drop for Lease {
         {
             link.close_gently();
             let mut pool = task.pool.lock();
-            // Connections that only one client can use must not crowd out those for all.
+            // Connections that only one client can use must not crowd out the shared ones.
             let space = if link.kind.owner.is_some() { IDLE_LINKS_MAX / 2 } else { IDLE_LINKS_MAX };
             if pool.idle.len() < space && !task.is_removed.load(SeqCst) {
                 pool.idle.push((Instant::now(), link));

@@ -1,7 +1,7 @@
-//! TLS to tasks that speak nothing else.
+//! TLS to tasks that accept only TLS connections.
 //!
-//! Their certificates are not checked. The mesh already proves which task has an address, and such
-//! tasks make their own certificates, often in forms that no verifier reads.
+//! The tasks' certificates are not verified. The mesh already proves which task has an address, and
+//! such tasks generate their own certificates, often in forms that no verifier accepts.
 
 use crate::router::host_name;
 use rustls::client::Resumption;
@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::{Connect, TlsConnector};
 
-/// How one route begins TLS with its tasks.
+/// One route's settings for TLS connections to its tasks.
 pub(crate) struct TaskTls {
     name: ServerName<'static>,
     /// For HTTP/1.1, and for HTTP/2.
@@ -26,14 +26,14 @@ pub(crate) struct TaskTls {
     pub(crate) id: NameId,
 }
 
-/// Stands for the server name (SNI) of a TLS connection. A server may refuse requests for other
+/// Identifies the server name (SNI) of a TLS connection. A server may refuse requests for other
 /// hosts on that connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NameId(u64);
 
 impl TaskTls {
-    /// `host` is what the tasks get in `Host`. A wildcard or an address puts no name into the
-    /// hello.
+    /// `host` is the value of the `Host` header that the tasks get. For a wildcard or an IP
+    /// address, no server name (SNI) is sent.
     pub(crate) fn new(host: &str) -> Option<Self> {
         let name = host_name(host).and_then(|name| ServerName::try_from(name.into_owned()).ok());
         let name =
@@ -44,8 +44,8 @@ impl TaskTls {
         Some(Self { name, connectors, id: NameId(hasher.finish()) })
     }
 
-    /// The handshake happens with the first read or write, so a busy task has as long for it as for
-    /// its answer.
+    /// The handshake happens at the first read or write, so it falls under the same timeout as a
+    /// busy task's response.
     pub(crate) fn secure<S>(&self, stream: S, is_http2: bool) -> Secured<S>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -70,8 +70,8 @@ fn connector(protocol: &[u8]) -> Option<TlsConnector> {
     Some(Arc::new(config).into())
 }
 
-/// A verifier that accepts any certificate. It checks no handshake signature either, because one by
-/// a key that nobody vouches for proves nothing.
+/// A verifier that accepts any certificate. It does not check handshake signatures either, because
+/// a signature from an unverified key proves nothing.
 #[derive(Debug)]
 struct AnyCertificate(Vec<SignatureScheme>);
 
@@ -139,8 +139,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Secured<S> {
     ) -> Poll<io::Result<()>> {
         let stream = ready!(self.get_mut().poll_open(context))?;
         match ready!(stream.poll_read(context, buffer)) {
-            // Many servers close without saying so in TLS. Inside the mesh nobody else can have cut
-            // the connection.
+            // Many servers close without a TLS `close_notify`. That is accepted, because inside the
+            // mesh no third party can have cut the connection.
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             result => Poll::Ready(result),
         }

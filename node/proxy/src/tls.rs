@@ -87,8 +87,8 @@ impl Certificates {
 )]
 fn provider() -> CryptoProvider {
     let mut provider = rustls::crypto::ring::default_provider();
-    // With P-384 on offer, rustls would ask every browser for it: one more round trip, and ten
-    // times the work.
+    // P-384 is disabled. Otherwise rustls would ask every browser to use it, which costs an extra
+    // round trip and ten times the work.
     provider.kx_groups.retain(|group| group.name() != rustls::NamedGroup::secp384r1);
     provider
 }
@@ -102,8 +102,8 @@ fn load(site: &SiteCertificate) -> Result<CertifiedKey, Box<dyn std::error::Erro
 }
 
 impl ResolvesServerCert for Certificates {
-    /// A client that names an unknown site gets no certificate, and one that names none gets a
-    /// certificate of no site. Neither learns a name.
+    /// A client that requests an unknown server name gets no certificate, and a client that sends
+    /// no name gets a certificate that belongs to no site. So neither learns the name of a site.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let Some(name) = hello.server_name() else {
             return self.nameless.lock().as_ref().map(|(_, key)| Arc::clone(key));

@@ -18,7 +18,8 @@ use std::time::{Duration, Instant, SystemTime};
 /// sooner has probably just navigated away.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 
-/// One request of a route, to the end of its response. Its record is made when this is dropped.
+/// Traces one routed request until the end of its response. The failure record, if any, is created
+/// on drop.
 pub(crate) struct Trace {
     id: RequestId,
     pub(crate) course: Course,
@@ -27,12 +28,13 @@ pub(crate) struct Trace {
     method: Method,
     uri: Uri,
     started: Instant,
-    /// It is free to be silent for long, and either side may end it.
+    /// Whether the response is a stream, which may be idle for a long time and may be ended by
+    /// either side.
     is_stream: bool,
     status: Option<u16>,
     /// What has gone wrong, and how long after the start.
     outcome: Option<(Cause, Duration)>,
-    /// Since when the task owes more of a page.
+    /// When the proxy started to wait for the task to send more of a page.
     stalled_at: Option<Instant>,
 }
 
@@ -63,7 +65,7 @@ impl Trace {
         }
     }
 
-    /// Notes the head of the response, which has come `time` after the start.
+    /// Records the response head, which arrived `time` after the start of the request.
     pub(crate) fn answered(&mut self, response: &Response<Content>, time: Duration) {
         let status = response.status().as_u16();
         self.status = Some(status);
@@ -87,7 +89,8 @@ impl Trace {
         self.outcome = Some((cause, time));
     }
 
-    /// Notes what the body of the response has given. `is_page`: it is of use only as a whole.
+    /// Records the result of polling the response body. `is_page` means that the body is useful
+    /// only when it is complete.
     pub(crate) fn note<T>(&mut self, polled: &Poll<Option<io::Result<T>>>, is_page: bool) {
         let is_stalled = is_page && polled.is_pending();
         self.stalled_at = is_stalled.then(|| self.stalled_at.unwrap_or_else(Instant::now));
@@ -99,13 +102,15 @@ impl Trace {
         }
     }
 
-    /// For how long the client has waited for the head. The time of its own upload does not count.
+    /// Returns how long the client has waited for the response head, excluding the time of its own
+    /// upload.
     fn waited(&mut self) -> Duration {
         let upload = self.course.notes().upload.as_ref();
         upload.and_then(|upload| upload.waited()).unwrap_or_else(|| self.started.elapsed())
     }
 
-    /// Why the client got no response from a task. The task at fault becomes the request's task.
+    /// Returns why the client got no response from a task. The task that caused the failure is
+    /// recorded as the request's task.
     fn why_unanswered(&mut self) -> Cause {
         let notes = self.course.notes();
         if self.route.options.is_broken || self.route.redirects.is_none() {

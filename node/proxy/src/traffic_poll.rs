@@ -1,5 +1,5 @@
-//! Answers the leader's [polls](shoal_model::route::traffic_poll): keeps a meter for each route and
-//! version that the last one named.
+//! Handles the leader's [polls](shoal_model::route::traffic_poll), and keeps a meter for each route
+//! and version that the last poll listed.
 
 use crate::meter::Meter;
 use crate::probe;
@@ -15,15 +15,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The probes that one poll sends to each version. A route gets one.
+/// The number of probes that one poll sends to each version. A route gets one probe.
 const PROBES_PER_VERSION: usize = 4;
-/// If the leader orders probes of a service again within this time, they are sent without a pause
-/// between them.
+/// If the leader requests probes of a service again within this time, the probes are sent without a
+/// pause between them.
 const HURRIED_WITHIN: Duration = Duration::from_secs(1);
-/// The pause between probes whose orders come further apart than `HURRIED_WITHIN`. A program that
-/// limits the rate of each client would refuse a burst, and seem to fail.
+/// The pause between probes if the leader requests them less often than once per `HURRIED_WITHIN`.
+/// A program with a per-client rate limit would refuse a burst, and appear to be failing.
 const UNHURRIED_PAUSE: Duration = Duration::from_millis(400);
-/// Counts that nobody has fetched for so long were ordered by a leader that is gone.
+/// If counts have not been fetched for this long, the leader that requested them is assumed to be
+/// gone.
 const LAPSE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -33,11 +34,12 @@ pub(crate) struct TrafficPolls {
     /// The meters of each service's versions, with the [serial](Comparison::serial) of its
     /// comparison.
     services: BTreeMap<ServiceId, (u64, Versions<Arc<Meter>>)>,
-    /// A service has one probe at a time, so probes slow down with it and can't overload it.
+    /// Each service has at most one probe in flight, so probes slow down when the service does, and
+    /// can't overload it.
     probing: BTreeMap<ServiceId, JoinHandle<()>>,
-    /// When probes of each service's versions were last ordered, if that was lately.
+    /// When probes of each service's versions were last requested, if that was recent.
     ordered_at: BTreeMap<ServiceId, Instant>,
-    /// Moves on with each poll, so that probes reach all tasks in turn.
+    /// Advances with each poll, so that probes reach all tasks in turn.
     turn: usize,
 }
 
@@ -62,7 +64,7 @@ impl TrafficPolls {
         for (id, comparison) in &traffic_poll.services {
             answer.services.insert(*id, self.compare(table, *id, comparison));
         }
-        // The routes of one service take turns with its one probe.
+        // A service has only one probe in flight, so its routes take turns.
         let mut routes = Vec::from_iter(&traffic_poll.routes);
         let first = self.turn.checked_rem(routes.len()).unwrap_or(0);
         routes.rotate_left(first);
@@ -98,8 +100,8 @@ impl TrafficPolls {
         let is_held = !tasks.new.is_empty() && tasks.new.iter().all(|task| task.is_held());
         let route = comparison.probe.as_ref().and_then(|key| table.route_of(key));
         let route = route.filter(|route| route.source.service_id == id);
-        // The meters are attached only once both versions have tasks, because their counts compare
-        // only if they begin at the same time.
+        // The meters are attached only once both versions have tasks, because their counts are
+        // comparable only if they start at the same time.
         if !tasks.old.is_empty() && !tasks.new.is_empty() {
             tasks.old.iter().for_each(|task| task.meter.attach(&meters.old));
             tasks.new.iter().for_each(|task| task.meter.attach(&meters.new));
@@ -113,8 +115,8 @@ impl TrafficPolls {
                 self.probe(table, route, targets.collect(), pause);
             }
         } else if comparison.tasks.old.is_empty() || comparison.tasks.new.is_empty() {
-            // The tallies of a version that serves alone are not reported, because its failures may
-            // be those of its database.
+            // The tallies are not reported while only one version is serving, because its failures
+            // may be caused by its database.
             tallies = Versions::default();
             let (tasks, meter) = if tasks.new.is_empty() {
                 (tasks.old, meters.old)

@@ -21,8 +21,8 @@ pub(crate) struct UpgradeRequest {
 }
 
 impl UpgradeRequest {
-    /// A request for another version of HTTP is ignored: the requests in such a tunnel would pass
-    /// no route's guard.
+    /// An upgrade to another HTTP version is ignored, because the requests in such a tunnel would
+    /// bypass every route's access control.
     pub(crate) fn of(request: &mut Request<ClientBody>) -> Option<Self> {
         let protocol = request.headers().get(header::UPGRADE)?.clone();
         let name = protocol.to_str().ok()?.to_ascii_lowercase();
@@ -37,8 +37,8 @@ impl UpgradeRequest {
         announce(headers, self.protocol.clone());
     }
 
-    /// Takes a response with status 101. The tunnel holds no lease: it would delay every update,
-    /// and never end on its own.
+    /// Starts the tunnel, given a response with status 101. The tunnel holds no lease on the task,
+    /// because it never ends on its own and so would delay every update.
     pub(crate) async fn grant(
         self,
         mut response: Response<Incoming>,
@@ -74,7 +74,7 @@ impl UpgradeRequest {
 }
 
 fn announce(headers: &mut HeaderMap, protocol: HeaderValue) {
-    // Some programs compare this word with its case.
+    // Some programs compare this value case-sensitively.
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(header::UPGRADE, protocol);
 }

@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::Sleep;
 
-/// What the one who waits for the response learns of the upload.
+/// The progress of an upload, shared with the code that waits for the response.
 #[derive(Default)]
 pub(crate) struct Progress {
     pub(crate) has_moved: AtomicBool,
-    /// The upload failed by the client's fault.
+    /// The status to respond with if the upload failed through the client's fault.
     pub(crate) refusal: OnceLock<StatusCode>,
     /// The task is ready for more, and the client has sent nothing.
     awaits_client: AtomicBool,
@@ -26,8 +26,8 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// For how long the upload has been waiting for the task, which is zero while it waits for the
-    /// client. `None` if nothing was asked of the client yet.
+    /// How long the upload has been waiting for the task; zero while it waits for the client.
+    /// Returns `None` if reading from the client has not started yet.
     pub(crate) fn waited(&self) -> Option<Duration> {
         if self.awaits_client.load(Relaxed) {
             return Some(Duration::ZERO);
@@ -48,7 +48,7 @@ pub(crate) struct Rules {
 
 struct Flow {
     body: ClientBody,
-    /// The wait for the task's `100 Continue`. The body is not read before it has ended.
+    /// The wait for the task's `100 Continue`. The body is not read until this future completes.
     consent: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     /// What [`drop_if_empty`] has read.
     first: Option<Bytes>,
@@ -83,8 +83,9 @@ impl Upload {
     }
 }
 
-/// Holds the body back until the task says `100 Continue`, or for `patience`. hyper tells the
-/// client to continue when the body is first read, so a client whom the task refuses sends nothing.
+/// Delays the body until the task sends `100 Continue`, or for at most `patience`. hyper tells the
+/// client to continue only when the body is first read, so a client that the task refuses uploads
+/// nothing.
 pub(crate) fn await_consent(request: &mut Request<Upload>, patience: Duration) {
     let Some(flow) = &mut request.body_mut().0 else { return };
     let consent = Arc::new(Notify::new());
@@ -99,16 +100,16 @@ pub(crate) fn await_consent(request: &mut Request<Upload>, patience: Duration) {
     });
 }
 
-/// Whether a request of HTTP/2 would go on in chunks, although its method seldom has a body. Some
-/// clients end every stream with an empty frame, and many servers refuse a `GET` in chunks, or take
-/// the last chunk for the next request.
+/// Whether an HTTP/2 request would be forwarded with chunked encoding, although its method rarely
+/// has a body. Some clients end every stream with an empty frame. Many servers reject a chunked
+/// `GET`, or misread its last chunk as the next request.
 pub(crate) fn may_be_empty(request: &Request<Upload>) -> bool {
     request.body().0.as_ref().is_some_and(|flow| flow.rules.is_http2)
         && !matches!(*request.method(), Method::POST | Method::PUT | Method::PATCH)
         && request.headers().contains_key(header::TRANSFER_ENCODING)
 }
 
-/// Takes the body away if it ends within `patience` without a byte. The error is the status for a
+/// Removes the body if it ends within `patience` without any data. The error is the status for a
 /// broken body.
 pub(crate) async fn drop_if_empty(
     request: &mut Request<Upload>,
@@ -153,15 +154,15 @@ impl Flow {
         *self.progress.moved_at.lock() = Some(Instant::now());
         self.activity.moved();
         Poll::Ready(match frame {
-            // hyper ends a body quietly at some resets. The backend must not take the part for the
-            // whole.
+            // After some stream resets, hyper ends a body without an error. The backend must not
+            // mistake the partial body for a complete one.
             None if self.rules.is_http2 && !self.body.is_end_stream() => {
                 Err(StatusCode::BAD_REQUEST)
             }
             None => Ok(None),
             Some(Err(_)) => Err(StatusCode::BAD_REQUEST),
-            // Trailers are dropped: some backends merge them into the headers, which were checked
-            // without them.
+            // Trailers are dropped, because some backends merge them into the headers, which would
+            // bypass the proxy's header checks.
             Some(Ok(frame)) => {
                 let data = frame.into_data().ok();
                 self.bytes += data.as_ref().map_or(0, Bytes::len) as u64;
@@ -175,7 +176,8 @@ impl Flow {
     }
 }
 
-/// Ends the request to a task. The status for the client is noted in the progress of the upload.
+/// The error that aborts a request to a task. The status for the client is recorded in the upload's
+/// `Progress`.
 #[derive(Debug, thiserror::Error)]
 #[error("the client's body was refused")]
 pub(crate) struct BodyRefused;

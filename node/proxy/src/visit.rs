@@ -9,7 +9,7 @@ use shoal_model::route::traffic_poll::{Reception, Refusal};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A client that leaves after it has waited this long for an answer has met a failure.
+/// If a client disconnects after waiting this long for a response, the request counts as failed.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
 
 /// One request of a route. It is dropped without an answer if its client leaves.
@@ -17,12 +17,13 @@ pub(crate) struct Visit {
     route: Arc<Route>,
     origin: Origin,
     asked: Asked,
-    /// The version of the task that has answered, and what the head of its answer means.
+    /// The version of the task that responded, and whether its response head accepts or refuses the
+    /// request.
     head: Option<(u64, Reception)>,
-    /// It asks for the same path as the route's probes.
+    /// Whether the request is for the same path as the route's probes.
     is_for_front: bool,
-    /// Since when it waits for nothing but the task. `None` for an upload, whose client may be the
-    /// slow side.
+    /// When the request started to wait only for the task. `None` for an upload, where the client
+    /// may be the slow side.
     waits_since: Option<Instant>,
 }
 
@@ -48,7 +49,7 @@ impl Visit {
         self.waits_since = is_waiting.then(|| self.waits_since.unwrap_or_else(Instant::now));
     }
 
-    /// `is_own`: the proxy has made the answer.
+    /// Records the response. `is_own` means that the proxy generated it.
     pub(crate) fn answered(mut self, status: StatusCode, is_own: bool) {
         self.waits_since = None;
         // A service that was scaled to zero is meant to answer 503.
@@ -71,8 +72,9 @@ impl Visit {
         }
     }
 
-    /// A single script may have been removed on purpose. But a version that has none of the scripts
-    /// that its pages name is broken, so a 404 counts for all of them together.
+    /// A single script may have been removed on purpose. But a version that serves none of the
+    /// scripts that its pages reference is broken. So a 404 for any script is counted under one
+    /// path that represents all scripts.
     fn ending_of_kind(&self, status: StatusCode) -> Option<(Asked, Ending)> {
         let kind = self.asked.of_its_kind()?;
         let (Origin::Client { client, .. }, Some((version, _))) = (self.origin, self.head) else {
@@ -107,8 +109,9 @@ impl Visit {
         Some(Ending { outcome, client, version, at: Instant::now() })
     }
 
-    /// Whether neither a removed page nor a new login is a likely reason for a refusal. A wrong
-    /// list of hosts or origins gives 403 for the front page or for forms.
+    /// Whether a refusal is unlikely to be explained by a removed page or a newly required login.
+    /// This includes a 403 for the front page or for a form, which a wrong list of allowed hosts or
+    /// origins causes.
     fn is_odd(&self, refusal: Refusal) -> bool {
         !refusal.may_be_meant()
             || (refusal == Refusal::Status(403)

@@ -1,4 +1,4 @@
-//! What the proxy knows about whether a task answers.
+//! Tracks whether a task is responsive.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -12,9 +12,9 @@ pub(crate) struct Vitals(Mutex<BTreeMap<u16, PortVitals>>);
 pub(crate) struct PortVitals {
     /// The last answer to a request or to a check.
     pub(crate) alive_at: Option<Instant>,
-    /// When the first request was sent that no answer to any request has followed.
+    /// When the oldest request since the task's last response was sent.
     pub(crate) unanswered_since: Option<Instant>,
-    /// How the last check has failed, unless an answer has come since.
+    /// How the last check failed. Cleared by any later response.
     pub(crate) fault: Option<Fault>,
 }
 
@@ -40,7 +40,8 @@ impl Vitals {
         self.0.lock().insert(port, answered);
     }
 
-    /// The program has reacted to a connection. That does not show that it answers requests.
+    /// Records that the program reacted to a connection. That does not prove that it responds to
+    /// requests.
     pub(crate) fn reacted(&self, port: u16) {
         let mut ports = self.0.lock();
         let vitals = ports.entry(port).or_default();
@@ -48,8 +49,8 @@ impl Vitals {
         vitals.fault = None;
     }
 
-    /// A check that `began` then has failed. It does not count if a client has got an answer
-    /// meanwhile.
+    /// Records the failure of a check that started at `began`. It is ignored if a client has
+    /// received a response since then.
     pub(crate) fn failed(&self, port: u16, fault: Fault, began: Instant) {
         let mut ports = self.0.lock();
         let vitals = ports.entry(port).or_default();

@@ -1,13 +1,13 @@
-//! Says whether this manager listens on the access port, and whether its firewall lets clients get
-//! there.
+//! Reports whether this manager listens on the access port, and whether its firewall lets clients
+//! reach that port.
 
 use shoal_model::access::port::{CheckAccessPort, PortCheck, SETTLE_TIME_MAX};
 use shoal_overlay_net::Transport;
 use shoal_overlay_net::local::firewall::{Firewall, ListenPort};
 use tokio::sync::watch;
 
-/// Waits for the expected state, because this manager's store may be a moment behind that of the
-/// one who asks.
+/// Waits for the expected state, because this manager's store may briefly lag behind that of the
+/// requester.
 pub(crate) async fn check(
     mut reports: watch::Receiver<PortCheck>,
     question: CheckAccessPort,

@@ -7,7 +7,7 @@ use shoal_wire::v1::disk::{DiskItem, DiskKind, DiskShare, NodeDisk};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// How many of the largest objects on the disk an answer lists.
+/// Maximum number of the disk's largest objects that a response lists.
 pub(crate) const LARGEST_MAX: usize = 50;
 
 pub(crate) async fn measure(storage: &Storage) -> Result<NodeDisk, StorageError> {
@@ -60,7 +60,8 @@ fn share(kind: DiskKind, sizes: impl IntoIterator<Item = (u64, bool)>) -> DiskSh
     share
 }
 
-/// The containers, logs and volumes, none of which shares its files with another.
+/// Measures the containers, logs and volumes. Unlike images, none of these shares files with
+/// another.
 async fn own_files(
     engine: &EngineHandle,
     all: &[ContainerInfo],
@@ -90,7 +91,7 @@ async fn own_files(
     Ok(items)
 }
 
-/// Lists the images in `items`. In the total a layer counts once, however many images have it.
+/// Lists the images in `items`. The total counts each layer once, however many images share it.
 fn image_files(
     engine: &EngineHandle,
     containers: &[ContainerInfo],
@@ -113,7 +114,7 @@ fn image_files(
     share(DiskKind::Images, layers.into_values())
 }
 
-/// A log and its rotated files, whose names begin with its own.
+/// Returns the total size of a log and its rotated files, whose names start with the log's name.
 fn log_bytes(log: &Path) -> u64 {
     let begins = |path: &PathBuf| {
         path.as_os_str().as_encoded_bytes().starts_with(log.as_os_str().as_encoded_bytes())

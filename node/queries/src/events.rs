@@ -10,7 +10,8 @@ use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_transport::query::Nodes;
 use shoal_transport::{RpcStream, StreamError};
 
-/// The events of a node, or of this one for `None`. A failure to reach the node is the only item.
+/// Streams the events of `node`, or of this node for `None`. If the node can't be reached, the
+/// error is the stream's only item.
 pub fn events(nodes: Nodes, node: Option<NodeId>, query: Query) -> Frames {
     let opening = async move {
         let (first, call) = nodes.open_confirmed(node, ReadEvents(query)).await?;
@@ -37,8 +38,8 @@ pub(crate) async fn serve(journal: &Journal, mut stream: RpcStream) -> Result<()
                 Some(text) => sender.send(&text).await?,
                 None => return sender.finish().await,
             },
-            // The caller is gone. A node on which nothing happens would not find that out by
-            // sending.
+            // The caller has disconnected. A node without new events sends nothing, and so would
+            // not notice that otherwise.
             _ = receiver.recv::<()>() => return Ok(()),
         }
     }

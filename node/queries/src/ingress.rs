@@ -1,4 +1,4 @@
-//! Answers the leader's questions about whether clients get through to a proxy.
+//! Handles the leader's queries about whether clients can reach a proxy.
 
 use futures_util::future::{self, BoxFuture};
 use shoal_model::route::probe::{ProbeRoutes, RouteResponses};
@@ -17,7 +17,7 @@ pub trait OwnProxy: Send + Sync {
     /// `None` if no proxy runs.
     fn health(&self) -> BoxFuture<'_, Option<ProxyHealth>>;
 
-    /// `None` if no proxy runs, or it does not know the question.
+    /// Returns `None` if no proxy is running, or if it does not support this request.
     fn probe_routes(&self, question: ProbeRoutes) -> BoxFuture<'_, Option<RouteResponses>>;
 
     /// Why the proxy does not serve as it should.
@@ -39,8 +39,8 @@ pub(crate) async fn check_proxy(proxy: &dyn OwnProxy) -> ProxyCheck {
 pub(crate) async fn check(proxy: &dyn OwnProxy) -> IngressCheck {
     let read =
         || Firewall::read().ok().map(|firewall| PROXY_PORTS.map(|port| firewall.access(port)));
-    // The firewall is read before the proxy's health, so that no client from before a new rule
-    // seems to have come in spite of that rule.
+    // The firewall is read before the proxy's health, so that a client that connected before a new
+    // rule does not appear to have got through in spite of that rule.
     let firewall =
         shoal_spawn::spawn_blocking(read).await.ok().flatten().unwrap_or([PortAccess::Open; 2]);
     let health = timeout(PROXY_TIMEOUT, proxy.health()).await;

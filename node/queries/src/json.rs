@@ -1,8 +1,8 @@
 //! The adapter for the methods that version 0.1.0 sends as JSON text inside a frame: `Usage`,
 //! `Resources` and `Events`.
 //!
-//! Their bytes are frozen. A new question sends its own types, and needs nothing of this. Only
-//! `Docker` uses it too, because it passes the bodies of the API's routes on.
+//! Their wire format is frozen. A new query sends its own types, and does not need this adapter.
+//! The exception is `Docker`, which uses it to forward the bodies of API routes.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -10,13 +10,14 @@ use shoal_history::usage::Query;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_wire::v1::disk::PruneNode;
 
-/// Bytes of an answer to `Resources`. The largest honest one has about three quarters of that.
+/// Size limit of a response to `Resources`. The largest legitimate response is about three quarters
+/// of this.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
-/// The most lists and objects in an answer to `Resources`. Each takes far more memory than its
-/// text, and an honest answer has some hundreds.
+/// Maximum number of lists and objects in a response to `Resources`. Each takes far more memory
+/// than its text, and a legitimate response has a few hundred.
 const ANSWER_PARTS_MAX: usize = 10_000;
 
-/// The three questions that share the method `Resources`.
+/// The three queries that share the method `Resources`.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum ResourcesRequest {
     Usage(Query),
@@ -24,8 +25,7 @@ pub(crate) enum ResourcesRequest {
     Prune { request: PruneNode, author: String },
 }
 
-/// The types of these methods have only texts as the keys of their maps, so writing them does not
-/// fail.
+/// Serialization can't fail, because all maps in the types of these methods have string keys.
 pub(crate) fn write(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }

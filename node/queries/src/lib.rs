@@ -1,12 +1,13 @@
-//! The questions that a manager asks a node, and the node's answers to them. It serves no HTTP.
+//! The queries that a manager sends to a node, and the node's handlers for them. This crate serves
+//! no HTTP.
 //!
-//! [`questions`] declares each question as a [`shoal_model::rpc::query::NodeQuery`], with its
-//! deadline and its bounds. The API sends them through [`shoal_transport::query::Nodes`].
-//! [`Responder`] answers them from the engine, the build cache, the history and the backups, both
-//! at the bulk port and for the node's own API.
+//! [`questions`] declares each query as a [`shoal_model::rpc::query::NodeQuery`], with its deadline
+//! and its size limits. The API sends them through [`shoal_transport::query::Nodes`]. [`Responder`]
+//! serves them from the engine, the build cache, the history and the backups, both on the bulk port
+//! and for the node's own API.
 //!
-//! This crate does not decide who may ask, and knows neither the store nor where other nodes are. A
-//! measurement of the disk or a prune that has begun runs to its end, even if its caller gives up.
+//! This crate does no authorization, and knows neither the store nor the addresses of other nodes.
+//! A disk measurement or a prune that has started runs to completion, even if its caller cancels.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! Reads the wanted lines of containers' logs, and of the logs that were kept from removed ones.
+//! Reads the requested lines from container logs, including the retained logs of removed
+//! containers.
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, future};
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// A longer line is sent in parts: 1 MiB.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
-/// Opens each log only when its turn has come.
+/// Reads logs, opening each one only when it is about to be read.
 #[derive(Clone)]
 pub(crate) struct LogReader {
     pub(crate) engine: EngineHandle,
@@ -48,8 +49,8 @@ impl LogReader {
         stream::iter(containers).then(read).flatten().boxed()
     }
 
-    /// For each slot of these services, the logs of its removed containers as one. A tail counts
-    /// them together.
+    /// Returns one stream for each slot of these services, which concatenates the logs of the
+    /// slot's removed containers. A tail limit applies to the stream as a whole.
     pub(crate) async fn of_removed(&self, services: &[ServiceId], task_prefix: &str) -> Vec<Lines> {
         if services.is_empty() {
             return Vec::new();
@@ -73,8 +74,8 @@ impl LogReader {
         slots.into_values().map(read).collect()
     }
 
-    /// Whether a filter may drop lines at the end of a log. The log's own tail counts before any
-    /// filter, so it is no use then.
+    /// Whether a filter may drop lines at the end of a log. The log's built-in tail option can't be
+    /// used then, because it is applied before any filter.
     const fn drops_last_lines(&self) -> bool {
         self.grep.is_some() || self.options.until.is_some()
     }
@@ -101,13 +102,13 @@ impl LogReader {
         stream::iter(parts).flatten().boxed()
     }
 
-    /// The last `count` lines that match, and how many there are. The log is read twice, so that no
-    /// line is held.
+    /// Returns the last `count` matching lines, and their number. The log is read twice, so that no
+    /// lines have to be buffered.
     async fn last(&self, source: &TaskLog, count: usize) -> (usize, Lines) {
         let tail = (!self.drops_last_lines()).then_some(count);
         let options = LogOptions { tail, ..self.options.clone() };
         let mut lines = self.open(source, LogOptions { follow: false, ..options.clone() }).await;
-        // The time of each line, and how many lines before it have the same.
+        // For each line: its timestamp, and the number of earlier lines with the same timestamp.
         let mut places = VecDeque::<(Timestamp, usize)>::new();
         while let Some(Ok(line)) = lines.next().await {
             let twin = places.back().filter(|(at, _)| *at == line.at);
@@ -144,8 +145,8 @@ impl LogReader {
     }
 }
 
-/// Joins the pieces of long lines. Clients prefix every message with its task, and mix the messages
-/// of all tasks.
+/// Reassembles long lines that were split. This is needed because clients prefix every message with
+/// its task, and interleave the messages of all tasks.
 fn whole_lines(
     entries: BoxStream<'static, Result<LogEntry, EngineError>>,
     task_id: TaskId,

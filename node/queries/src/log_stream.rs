@@ -81,8 +81,8 @@ async fn send_lines(
                         return sender.finish().await;
                     }
                 }
-                // The caller is gone: a container that writes nothing would never let this side
-                // find out.
+                // The caller has disconnected. If the container writes nothing, this side would
+                // never notice that otherwise.
                 None => return Ok(()),
             },
         }

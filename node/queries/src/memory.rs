@@ -15,8 +15,8 @@ use std::time::{Duration, SystemTime};
 /// Most programs have loaded their code and started their workers after this time.
 const WARM_UP: Duration = Duration::from_secs(30);
 
-/// The start of a task may wait for the answer. So only this many of the youngest containers are
-/// read anew, and the last sample has to do for the others.
+/// A task's start may be waiting for this response. So only this many of the newest containers are
+/// read afresh, and the last sample is used for the others.
 const READS_MAX: usize = 64;
 
 pub(crate) async fn read(

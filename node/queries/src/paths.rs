@@ -1,4 +1,5 @@
-//! Looks at the paths that tasks bind. Any of them may be on a network file system that hangs.
+//! Inspects the paths that tasks bind-mount. Any of them may be on a network file system that
+//! hangs.
 
 use shoal_engine::EngineHandle;
 use shoal_model::primitives::error::chain;
@@ -14,10 +15,10 @@ use tokio::time::timeout;
 
 const WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// A lock for each path that is being looked at, so that one that hangs takes only one thread.
+/// A lock for each path that is being inspected, so that a hanging path blocks only one thread.
 static TURNS: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::const_new(BTreeMap::new());
 
-/// Reports on each path that answers in time.
+/// Reports on each path that can be inspected within the timeout.
 pub(crate) async fn inspect(
     engine: &EngineHandle,
     question: InspectPaths,

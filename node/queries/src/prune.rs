@@ -1,4 +1,4 @@
-//! Frees the disk of this node. What a service needs always stays.
+//! Frees disk space on this node. Anything that a service needs is always kept.
 
 use crate::storage::{Storage, StorageError, home_bytes};
 use shoal_build::{CacheUsage, PruneOptions};
@@ -8,7 +8,7 @@ use shoal_model::messages::task_access::TASK_ID_LABEL;
 use shoal_wire::v1::disk::{DiskKind, NodePruned, PruneNode, PrunedShare};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The volumes that one prune may name.
+/// Maximum number of volumes that one prune request may list.
 const PRUNED_VOLUMES_MAX: usize = 100;
 
 /// Containers go first, because that leaves their images unused.
@@ -21,8 +21,8 @@ pub(crate) async fn prune(
     let volumes = removable(storage, volumes).await?;
     let mut kinds = Vec::new();
     if containers {
-        // The agent removes the containers of tasks. Until then they hold the evidence of a crash,
-        // or the result of a job.
+        // Task containers are left for the agent to remove. Until then they preserve the evidence
+        // of a crash, or the result of a job.
         let no_tasks = BTreeMap::from([("label!".to_owned(), vec![TASK_ID_LABEL.to_owned()])]);
         let pruned = engine.prune_containers(no_tasks).await?;
         kinds.push(share(DiskKind::Containers, pruned.removed.len(), pruned.reclaimed_bytes));
@@ -48,8 +48,8 @@ async fn prune_images(storage: &Storage, all: bool) -> Result<PrunedShare, Stora
 }
 
 async fn prune_build_cache(storage: &Storage) -> Result<PrunedShare, StorageError> {
-    // The prune is skipped if it would remove nothing. It would still write the cache's list anew,
-    // which then fails on a full disk.
+    // The prune is skipped if it would remove nothing, because it would still rewrite the cache's
+    // index, which fails on a full disk.
     if storage.builder.usage().await?.iter().all(|entry| entry.in_use || entry.shared) {
         return Ok(share(DiskKind::BuildCache, 0, 0));
     }
@@ -64,7 +64,7 @@ const fn share(kind: DiskKind, count: usize, freed_bytes: u64) -> PrunedShare {
     PrunedShare { kind, count: count as u64, freed_bytes }
 }
 
-/// The volumes with their sizes, if all of them may go.
+/// Returns the volumes with their sizes, provided that all of them may be removed.
 async fn removable(
     storage: &Storage,
     names: Vec<String>,

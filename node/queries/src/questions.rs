@@ -1,6 +1,8 @@
-//! The questions that the API asks nodes, each with its answer, its deadline and its bounds.
+//! The queries that the API sends to nodes, each with its response type, its deadline and its size
+//! limits.
 //!
-//! The manager's own questions are [`shoal_model::service::automation::ReadTaskLoads`] and those of
+//! The queries that the manager itself sends are
+//! [`shoal_model::service::automation::ReadTaskLoads`] and those of
 //! [`shoal_model::route::reachability`].
 
 use crate::disk::LARGEST_MAX;
@@ -19,26 +21,27 @@ use shoal_wire::v1::usage::Reading;
 use shoal_wire::v1::usage_history::UsageHistory;
 use std::time::Duration;
 
-/// The deadline for a report that a node has at hand.
+/// The deadline for a report that a node can produce immediately.
 const REPORT_DEADLINE: Duration = Duration::from_secs(3);
 /// The deadline for work that visits every file of a node.
 const DISK_DEADLINE: Duration = Duration::from_mins(15);
 /// The deadline for the beginning of a stream. A node behind a NAT is reached only after a dial of
 /// 3 s has failed.
 const STREAM_DEADLINE: Duration = Duration::from_secs(5);
-/// The deadline for a look at the audit log, which may wait for its writer and for other readers.
+/// The deadline for reading the audit log, which may have to wait for its writer and for other
+/// readers.
 const AUDIT_DEADLINE: Duration = Duration::from_secs(10);
 const AUDIT_JOURNALS_MAX: usize = 16;
 
-/// The length of a name or a message.
+/// Maximum length of a name or a message.
 pub(crate) const TEXT_LENGTH_MAX: usize = 1_024;
-/// Peers, and taken ports, in one network check.
+/// Maximum number of peers, and of ports in use, in one network check.
 const CHECK_ENTRIES_MAX: usize = 4_096;
-/// Warnings about the firewall in one network check.
+/// Maximum number of firewall warnings in one network check.
 const CHECK_WARNINGS_MAX: usize = 32;
-/// The other volumes that one backup names.
+/// Maximum number of other volumes that one backup lists.
 const GROUP_NAMES_MAX: usize = 64;
-/// Bytes of one reading of a node's counters: about 3,000 containers.
+/// Size limit of one reading of a node's counters, enough for about 3,000 containers.
 const READING_BYTES_MAX: usize = 1 << 20;
 
 /// Asks for a node's paths to its peers, and the rest of its network report.
@@ -109,7 +112,7 @@ impl NodeQuery for ReadUsage {
     }
 }
 
-/// Asks for a node's share of the history of usage.
+/// Requests a node's part of the usage history.
 #[derive(Debug)]
 pub struct ReadUsageHistory {
     pub query: usage::Query,
@@ -142,7 +145,7 @@ impl NodeQuery for ReadUsageHistory {
     }
 }
 
-/// Asks for a node's share of the history of requests.
+/// Requests a node's part of the request history.
 #[derive(Debug)]
 pub struct ReadRequestHistory {
     pub query: requests::Query,
@@ -208,11 +211,12 @@ impl NodeQuery for MeasureDisk {
     }
 }
 
-/// Has a node free its disk.
+/// Tells a node to free disk space.
 #[derive(Debug)]
 pub struct PruneDisk {
     pub request: PruneNode,
-    /// Who has asked: the name of a login, or `USER@NODE`. The node names them in its events.
+    /// Who requested the prune: the name of a login, or `USER@NODE`. The node records this in its
+    /// events.
     pub author: String,
 }
 
@@ -268,7 +272,7 @@ impl NodeQuery for FindMissingPaths {
         self.0.clone()
     }
 
-    /// Only the paths that were asked for count, and each of them once.
+    /// Keeps only the paths that were in the request, without duplicates.
     fn check(&self, missing: Self::Frame) -> Result<Self::Answer, RpcError> {
         Ok(self.0.iter().filter(|path| missing.contains(path)).cloned().collect())
     }
@@ -284,7 +288,7 @@ impl NodeQuery for ListBackups {
     type Frame = Vec<ListedBackup>;
     type Answer = Vec<ListedBackup>;
 
-    /// The repository may be far away.
+    /// The deadline allows for a distant repository.
     fn deadline(&self) -> Duration {
         Duration::from_secs(150)
     }
@@ -299,8 +303,9 @@ impl NodeQuery for ListBackups {
         self.0.clone()
     }
 
-    /// Makes the backups' texts printable, and sorts the backups by time. Only the size of a frame
-    /// bounds their number: none is left out, because it may be the one that is needed.
+    /// Makes the backups' text fields printable, and sorts the backups by time. Their number is
+    /// limited only by the frame size: no backup is omitted, because it may be the one that the
+    /// user needs.
     fn check(&self, mut listed: Self::Frame) -> Result<Self::Answer, RpcError> {
         for backup in &mut listed {
             backup.with.truncate(GROUP_NAMES_MAX);
@@ -343,7 +348,7 @@ impl NodeQuery for ReadBackupFile {
     }
 }
 
-/// Asks for the events in a node's journal. The answer is a stream that begins at once: see
+/// Requests the events in a node's journal. The response is a stream that starts immediately: see
 /// [`crate::events()`].
 #[derive(Debug)]
 pub struct ReadEvents(pub events::Query);
@@ -400,7 +405,7 @@ impl NodeQuery for ReadAudit {
     }
 }
 
-/// Asks how full a node's audit journals are, and how far they were sent.
+/// Asks how full a node's audit journals are, and up to which record they have been sent.
 #[derive(Debug)]
 pub struct ReadAuditState;
 
@@ -444,8 +449,8 @@ impl NodeQuery for ReadTaskLogs {
         STREAM_DEADLINE
     }
 
-    /// A node that is down is asked too, if the request names tasks. If only the leader can't reach
-    /// it, it may still have the last lines of its tasks.
+    /// A node that is marked down is queried too, if the request lists tasks. It may be unreachable
+    /// only for the leader, and still have the last lines of its tasks.
     fn asks_down_node(&self) -> bool {
         !self.0.task_ids.is_empty()
     }

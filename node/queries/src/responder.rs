@@ -1,4 +1,4 @@
-//! Hands each question to the code that answers it.
+//! Dispatches each query to its handler.
 
 use crate::ingress::{self, OwnProxy};
 use crate::json::{self, ResourcesRequest};
@@ -38,14 +38,14 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, watch};
 
-/// How long a look at paths may take. One of them may be on a network file system that hangs.
+/// Timeout for inspecting paths, any of which may be on a network file system that hangs.
 const PATHS_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Held while the disk is measured, so that impatient clients can't multiply the load on it.
 static MEASURING: Mutex<()> = Mutex::const_new(());
 
-/// Answers the questions to this node, except for tunnels, which end in the API. The daemon decides
-/// who may ask.
+/// Handles the queries to this node, except for tunnels, which the API handles. Authorization is up
+/// to the daemon.
 #[derive(Clone)]
 pub struct Responder {
     pub storage: Storage,
@@ -58,8 +58,8 @@ pub struct Responder {
     pub floating: FloatingHandle,
     /// The API's server writes the state of its listener here.
     pub access_port: watch::Sender<PortCheck>,
-    /// The daemon's ordinary runtime. Work on the disk runs there, so that it does not end with the
-    /// bulk port.
+    /// The daemon's main runtime. Disk work runs there, so that it is not cancelled when the bulk
+    /// port stops.
     pub runtime: Handle,
 }
 
@@ -179,13 +179,14 @@ impl Responder {
         let outcome = tokio::select! {
             biased;
             outcome = AbortOnDropHandle::new(work) => outcome.unwrap_or_else(|_| Err(stopping())),
-            // The caller sends nothing more, so it has given up.
+            // The caller sends nothing after its request, so if this returns, the caller has
+            // cancelled.
             _ = stream.recv::<()>() => return Ok(()),
         };
         stream.reply(&outcome).await
     }
 
-    /// Work on the disk that has begun goes on if the future is dropped.
+    /// Disk work that has started continues even if the future is dropped.
     async fn resources(self, request: String) -> Result<String, RpcError> {
         let Self { storage, usage, .. } = self;
         let work = match json::read(&request)? {
@@ -199,8 +200,8 @@ impl Responder {
                     drop(turn);
                     measured.map(|disk| json::write(&disk))
                 };
-                // It reads directories, and a slow disk must not hold up the agent, which shares
-                // this runtime.
+                // Measuring reads directories, so it runs on a blocking thread. A slow disk must
+                // not hold up the agent, which shares this runtime.
                 shoal_spawn::spawn(shoal_spawn::poll_blocking(Box::pin(measuring)))
             }
             ResourcesRequest::Prune { request, author } => {

@@ -11,19 +11,21 @@ use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-/// The longest search. What it has not reached by then counts as having no SQLite file.
+/// Time limit of a search. Anything not reached by then counts as having no SQLite file.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
-/// A search that has not ended by then hangs in a file system.
+/// A search that has not returned by then is considered hung in a file system call.
 const WAIT_MAX: Duration = Duration::from_secs(3);
-/// The entries that are read of one directory, so that a million uploads don't hide its siblings.
+/// Maximum number of entries read from one directory, so that a directory with a million uploads
+/// does not keep its siblings from being searched.
 const ENTRIES_MAX: usize = 2_000;
 /// The size of an SQLite file is a multiple of its page size, which is at least this.
 const PAGE_BYTES_MIN: u64 = 512;
 
-/// Bounds the threads that a file system which hangs can take.
+/// Limits the number of threads that a hanging file system can block.
 static SEARCHES: Semaphore = Semaphore::const_new(8);
 
-/// Answers for each directory that can be read in time.
+/// Returns whether each directory contains an SQLite file. Directories that can't be read in time
+/// are omitted.
 pub(crate) async fn find(
     engine: &EngineHandle,
     asked: FindSqlite,

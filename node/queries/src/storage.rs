@@ -23,7 +23,7 @@ impl Storage {
     /// The images and volumes of this node that services need.
     ///
     /// # Errors
-    /// The managers are away, and their last answer can't be read.
+    /// The managers are unreachable, and their last saved response can't be read.
     pub async fn needs(&self) -> Result<Needs, RpcError> {
         match &self.spread {
             Some(spread) => spread.needs().await,

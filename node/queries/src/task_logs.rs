@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 /// Without `follow`, all are ordered by time.
 ///
 /// With `follow` the stream also includes later containers of these tasks, and the tasks received
-/// on `further`. Once that channel is closed, the stream ends when the running containers do.
+/// on `further`. Once that channel is closed, the stream ends when the running containers exit.
 pub(crate) async fn read(
     engine: &EngineHandle,
     request: LogsRequest,
@@ -39,7 +39,7 @@ pub(crate) async fn read(
         let asked = all.filter(|it| request.container_id.is_none_or(|id| id == it.id));
         logs.push(reader.in_turn(asked.map(|it| it.id.to_string()).collect(), *task_id));
     }
-    // An error ends the answer, so it comes after the lines of all other logs.
+    // An error ends the stream, so errors are sorted after the lines of all other logs.
     Ok(by_time(logs, |line| line.as_ref().map_or(Timestamp(i64::MAX), |line| line.at)))
 }
 
@@ -62,7 +62,7 @@ struct Follower {
     /// Containers whose log is being read or was read.
     begun: BTreeSet<String>,
     lines: SelectAll<Lines>,
-    /// Starts of containers of tasks. `None` once no more containers are awaited.
+    /// The start events of task containers. `None` once no more containers are expected.
     starts: Option<BoxStream<'static, Result<Event, EngineError>>>,
     further: mpsc::Receiver<Vec<TaskId>>,
 }
@@ -84,7 +84,7 @@ impl Follower {
             further,
         };
         follower.add(first).await?;
-        // A container that comes later has all of its lines shown.
+        // The tail limit does not apply to containers that start later.
         follower.reader.options.tail = None;
         Ok(follower)
     }

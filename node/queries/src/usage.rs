@@ -29,8 +29,8 @@ pub(crate) async fn read(engine: &EngineHandle) -> Result<Reading, RpcError> {
     Ok(node)
 }
 
-/// What these tasks have used in the last sample, for the autoscaler. A sampler that hangs yields
-/// nothing.
+/// Returns the usage of these tasks in the last sample, for the autoscaler. Returns nothing if the
+/// sampler is hung.
 pub(crate) fn task_loads(recorder: &Recorder, tasks: &[TaskId]) -> Vec<(TaskId, TaskLoad)> {
     let sample = recorder.latest().borrow().clone();
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();

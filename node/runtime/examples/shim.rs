@@ -1,9 +1,9 @@
-//! The smallest program that can be a shim, and the smallest daemon: tests and benchmarks start it
-//! where the product starts itself.
+//! A minimal shim and a minimal daemon. Tests and benchmarks start this program where the real
+//! binary would re-execute itself.
 //!
 //! `shim --bundle DIR` is the shim. `daemon DIR [LEASE_MS]` starts the container of `DIR`, prints
-//! its process id, and then lives until it is killed; with a lease it moves the fencing deadline
-//! that far ahead, four times per lease.
+//! its process id, and then runs until it is killed. With a lease, it renews the fencing deadline
+//! to that far ahead, four times per lease.
 
 use shoal_runtime::{ShimArgs, ShimHandle, SpawnOptions, shim_main};
 use std::path::Path;
@@ -57,7 +57,8 @@ async fn run(bundle: &Path, lease: Option<Duration>) -> Result<(), Box<dyn std::
     }
 }
 
-/// `lease` from now, by the clock that goes on while the machine sleeps.
+/// Returns the time `lease` from now, on the clock that keeps running while the machine is
+/// suspended.
 fn deadline(lease: Duration) -> Result<u64, Box<dyn std::error::Error>> {
     let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME)?;
     let now = Duration::new(now.tv_sec().try_into()?, now.tv_nsec().try_into()?);

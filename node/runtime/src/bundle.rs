@@ -1,8 +1,8 @@
-//! The bundle: a directory that holds all that is known of one container on disk.
+//! The bundle: a directory that holds all on-disk state of one container.
 //!
-//! `config.json` is the OCI runtime configuration (`runc` runs it too, once the root file system is
-//! mounted) and `shoal.json` holds the settings that OCI lacks. The shim adds `state.json` when the
-//! container exists, `exit.json` when it is over, and listens on `shim.sock`.
+//! `config.json` is the OCI runtime configuration (`runc` can run it too, once the root file system
+//! is mounted), and `shoal.json` holds the settings that OCI lacks. The shim adds `state.json` once
+//! the container exists and `exit.json` once it has exited, and listens on `shim.sock`.
 
 use crate::cgroup::KillCounts;
 use crate::secret_env::SecretVariable;
@@ -38,17 +38,19 @@ pub struct ShimSpec {
     pub log: LogConfig,
     /// `CLOCK_BOOTTIME` nanoseconds at which the container is killed, unless renewed before.
     pub fencing_deadline_ns: Option<u64>,
-    /// The signal that asks the program to stop, [shortly](shoal_model::primitives::fencing::grace)
-    /// before that deadline.
+    /// The signal that asks the program to stop, sent
+    /// [shortly](shoal_model::primitives::fencing::grace) before the fencing deadline.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fencing_signal: Option<i32>,
     /// Run a small reaper as process 1, and the program as its child (`docker run --init`).
     pub init: bool,
-    /// Run in the user namespace that owns the network namespace. It must have these ids.
+    /// If set, the container runs in the user namespace that owns its network namespace. That user
+    /// namespace must have this id mapping.
     #[serde(default)]
     pub remap: Option<crate::IdMap>,
-    /// The writable layer and the bundle are discarded after a power cut, so nothing of them is
-    /// synced. Otherwise the container's end waits until the whole file system of the layer is.
+    /// Whether the writable layer and the bundle are discarded after a power cut, so that they need
+    /// not be synced. Otherwise the container's exit waits until the layer's whole file system is
+    /// synced.
     #[serde(default)]
     pub volatile: bool,
     /// Variables that the shim adds to those of `config.json`, so that their values are never in
@@ -62,7 +64,8 @@ pub struct ShimSpec {
 }
 
 impl ShimSpec {
-    /// A plain container without stdin, log and deadline on `rootfs`.
+    /// Returns the settings for a plain container on `rootfs`, without stdin, log or fencing
+    /// deadline.
     pub fn new(container_id: impl Into<String>, rootfs: Rootfs) -> Self {
         Self {
             version: RECORD_VERSION,
@@ -103,8 +106,8 @@ pub enum Rootfs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StdioSpec {
-    /// A pipe that attached clients write to; otherwise `/dev/null`. With a terminal: whether input
-    /// is let in.
+    /// Whether stdin is a pipe that attached clients write to, instead of `/dev/null`. With a
+    /// terminal: whether input is accepted.
     pub open_stdin: bool,
     /// Close the pipe when the first client that attached to it leaves.
     pub stdin_once: bool,
@@ -120,7 +123,7 @@ pub enum LogConfig {
     JsonFile {
         /// The newest file; older ones are `<path>.1`, `<path>.2` and so on.
         path: PathBuf,
-        /// Start a new file when this many bytes are reached; `None` never does.
+        /// The size at which the file is rotated. With `None`, it is never rotated.
         max_size_bytes: Option<u64>,
         /// Files kept, the newest included; at least 1.
         max_files: u32,
@@ -143,7 +146,7 @@ pub struct Exit {
     pub oom_killed: bool,
     /// The fencing deadline was not renewed, so the shim stopped the container.
     pub fenced: bool,
-    /// When, by the host's wall clock.
+    /// The time of the exit, by the host's wall clock.
     pub at: Timestamp,
 }
 
@@ -152,7 +155,8 @@ pub struct Exit {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StateRecord {
     pub(crate) version: u32,
-    /// `/proc/sys/kernel/random/boot_id`: process ids of another boot mean nothing.
+    /// `/proc/sys/kernel/random/boot_id`, recorded because process ids are valid only within one
+    /// boot.
     pub(crate) boot_id: String,
     pub(crate) shim_pid: u32,
     pub(crate) shim_start_ticks: u64,
@@ -217,7 +221,7 @@ pub struct Bundle {
 }
 
 impl Bundle {
-    /// Names the directory; nothing is read or made.
+    /// Refers to the bundle in `dir`. Nothing is read or created.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self { dir: dir.into() }
     }
@@ -255,7 +259,7 @@ impl Bundle {
     /// Writes both files that a shim needs; the directory must exist.
     ///
     /// # Errors
-    /// [`BundleError::Write`] when the disk refuses.
+    /// [`BundleError::Write`] if a file can't be written.
     pub fn write(&self, spec: &Spec, shim: &ShimSpec) -> Result<(), BundleError> {
         write_json(&self.config_path(), spec, Durability::Cached)?;
         write_json(&self.shim_spec_path(), shim, Durability::Cached)
@@ -264,7 +268,7 @@ impl Bundle {
     /// Reads the OCI configuration.
     ///
     /// # Errors
-    /// When it is missing or not OCI.
+    /// The file is missing, or is not a valid OCI configuration.
     pub fn read_config(&self) -> Result<Spec, BundleError> {
         read_json(&self.config_path())
     }
@@ -293,8 +297,8 @@ impl Bundle {
         Ok(Some(record.exit))
     }
 
-    /// The counts of a container that has ended after a kill for memory. `None` if its shim is too
-    /// old to record them, or its disk was full.
+    /// Returns the kill counts of a container that exited after an out-of-memory kill. Returns
+    /// `None` if its shim is too old to record them, or if the disk was full.
     pub fn read_kills(&self) -> Option<KillCounts> {
         read_json::<ExitRecord>(&self.exit_path()).ok()?.kills
     }

@@ -78,9 +78,9 @@ pub fn available() -> Vec<Capability> {
         .collect()
 }
 
-/// The sets of a process that may use exactly `caps`, as docker makes them: bounding, effective and
-/// permitted are equal, nothing is inheritable or ambient. A process of another user than root
-/// loses the last two at execution.
+/// Returns the capability sets of a process that may use exactly `caps`, as Docker builds them: the
+/// bounding, effective and permitted sets are equal, and nothing is inheritable or ambient. A
+/// non-root process loses its effective and permitted sets on exec.
 pub fn sets(caps: impl IntoIterator<Item = Capability>) -> LinuxCapabilities {
     let set: Capabilities = caps.into_iter().collect();
     let mut sets = LinuxCapabilities::default();
@@ -103,7 +103,7 @@ pub(crate) struct CapBits {
 }
 
 impl CapBits {
-    /// From the OCI words; an absent set is empty.
+    /// Converts the OCI capability sets. An absent set counts as empty.
     pub(crate) fn from_oci(sets: Option<&LinuxCapabilities>) -> Self {
         let Some(sets) = sets else {
             return Self::default();

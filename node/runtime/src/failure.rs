@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The named steps on the way to the first instruction of a container, in order.
+/// The stages of starting a container, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Stage {
     /// Reading `config.json` and `shoal.json`.
@@ -59,7 +59,8 @@ impl fmt::Display for Stage {
     }
 }
 
-/// Why a process was not started. Travels from the half-made container to the daemon.
+/// Why a process could not be started. It is sent from the partially created container to the
+/// daemon.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
@@ -79,7 +80,7 @@ pub const EXIT_NOT_FOUND: i32 = 127;
 pub const EXIT_NOT_CREATED: i32 = 128;
 
 impl Failure {
-    /// A failure without a system call.
+    /// Creates a failure that was not caused by a system call.
     pub fn new(stage: Stage, message: impl Into<String>) -> Self {
         Self { stage, message: message.into(), errno: None }
     }
@@ -114,7 +115,7 @@ impl Failure {
     }
 }
 
-/// The kernel's words for `errno`, as Go (and so docker) writes them: lower case.
+/// Returns the description of `errno` in lowercase, as Go, and therefore Docker, writes it.
 pub(crate) fn describe(errno: i32) -> String {
     let text = nix::errno::Errno::from_raw(errno).desc();
     let mut chars = text.chars();

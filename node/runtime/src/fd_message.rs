@@ -37,7 +37,7 @@ impl FdMessage {
     /// Must run within a tokio runtime.
     ///
     /// # Errors
-    /// When it holds another type.
+    /// The message contains a value of another type.
     pub fn unpack<T: DeserializeOwned>(mut self) -> io::Result<T> {
         self.fds.reverse();
         FDS.set(self.fds);

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Ranges of the host's ids, each as first id and count. The container numbers them from 0, in
-/// order.
+/// Ranges of host ids, each as its first id and its count. Inside the container, they are numbered
+/// consecutively from 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdRanges(pub Vec<(u32, u32)>);
 
@@ -22,12 +22,12 @@ impl IdRanges {
         })
     }
 
-    /// The host's id for one of the container.
+    /// Maps a container id to the host id.
     pub fn to_host(&self, id: u32) -> Option<u32> {
         self.rows().find_map(|(inside, host, count)| shift(id, inside, host, count))
     }
 
-    /// The container's id for one of the host.
+    /// Maps a host id to the container id.
     pub fn to_container(&self, id: u32) -> Option<u32> {
         self.rows().find_map(|(inside, host, count)| shift(id, host, inside, count))
     }
@@ -43,9 +43,9 @@ fn shift(id: u32, from: u32, to: u32, count: u32) -> Option<u32> {
 }
 
 impl IdMap {
-    /// Makes the calling thread create files as the container's root, with all of its own
-    /// capabilities. An idmapped mount takes no file from a user that it does not map. The thread
-    /// must not live on.
+    /// Makes the calling thread create files as the container's root user, while keeping all of its
+    /// capabilities. This is needed because an idmapped mount rejects new files from a user that it
+    /// does not map. The thread must not be reused afterwards.
     ///
     /// # Errors
     /// When the map is empty, or the thread lacks `CAP_SETPCAP`.

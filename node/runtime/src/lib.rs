@@ -22,8 +22,8 @@
 //!
 //! # What it never does
 //!
-//! The shim never starts a thread and never uses tokio. It clones processes, and the clone of a
-//! process with several threads may safely do almost nothing. It also never blocks on another
+//! The shim never starts a thread and never uses tokio, because it clones processes, and the clone
+//! of a multithreaded process can safely do almost nothing. The shim also never blocks on another
 //! process.
 //!
 //! # Invariants
@@ -32,8 +32,8 @@
 //!   killed at any time.
 //! * A container never outlives its shim.
 //! * The value of a [`SecretVariable`] is in no file of the bundle.
-//! * The fencing deadline holds even while the daemon is dead or stopped. So does the end of a
-//!   container with its client.
+//! * The fencing deadline is enforced even while the daemon is dead or stopped. So is stopping a
+//!   container whose attached client has left.
 //! * The process of an exec gets the same seccomp filter, capabilities, namespaces and cgroup as
 //!   its container.
 //! * The shim's protocol is frozen, because shims outlive upgrades

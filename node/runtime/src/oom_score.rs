@@ -8,26 +8,28 @@ use std::{fs, io};
 
 const OWN_FILE: &str = "/proc/self/oom_score_adj";
 
-/// The score of the daemon, which netd inherits. `packaging/shoal.service` has the same.
+/// The OOM score of the daemon, which netd inherits. `packaging/shoal.service` sets the same value.
 const DAEMON: i32 = -900;
 
-/// The OOM score of the proxy. It is killed after a database, unless a flood has made it the larger
-/// of the two by far.
+/// The OOM score of the proxy. A database is killed before the proxy, unless a flood of requests
+/// has made the proxy far larger than the database.
 pub const PROXY: i32 = -600;
 
 /// The OOM score for `Priority::WithData`. With a lower one, the kernel would kill all of the
 /// machine's own services before a database that leaks memory.
 const WITH_DATA: i32 = -500;
 
-/// The score for a rank. Plain containers and the machine's own programs have zero.
+/// Returns the OOM score for a priority. Plain containers and the machine's own programs have zero.
 pub fn of(rank: Priority) -> i32 {
     by_rank(rank, own() <= WITH_DATA)
 }
 
-/// Puts this process and its later children behind all ranks.
+/// Lowers the OOM score of this process and its future children, so that they are killed after
+/// processes of every priority.
 ///
 /// # Errors
-/// The process lacks `CAP_SYS_RESOURCE`, as in a container. [`of`] keeps the order all the same.
+/// The process lacks `CAP_SYS_RESOURCE`, as in a container. In that case [`of`] returns scores that
+/// still preserve the order.
 pub fn protect_daemon() -> io::Result<()> {
     if own() <= DAEMON { Ok(()) } else { fs::write(OWN_FILE, DAEMON.to_string()) }
 }
@@ -35,7 +37,7 @@ pub fn protect_daemon() -> io::Result<()> {
 /// Sets the score of a process.
 ///
 /// # Errors
-/// The process has ended, or the score is lower than this one may give.
+/// The process has exited, or the score is lower than the calling process is allowed to set.
 pub fn set(pid: i32, score: i32) -> io::Result<()> {
     fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string())
 }
@@ -55,8 +57,8 @@ fn own() -> i32 {
     read(std::process::id().cast_signed()).unwrap_or(0)
 }
 
-/// The OOM score for a rank. Where no score can be negative, Shoal's own processes have zero, and
-/// all ranks get positive scores.
+/// Returns the OOM score for a priority. Where negative scores are not permitted, Shoal's own
+/// processes have zero, and all priorities get positive scores.
 const fn by_rank(rank: Priority, may_be_negative: bool) -> i32 {
     match (rank, may_be_negative) {
         (Priority::Chore, _) => 1_000,

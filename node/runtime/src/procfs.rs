@@ -8,8 +8,8 @@ pub(crate) fn boot_id() -> io::Result<String> {
     Ok(fs::read_to_string("/proc/sys/kernel/random/boot_id")?.trim().to_owned())
 }
 
-/// A name for the present boot. It also changes when a machine that is itself a container starts
-/// again.
+/// Returns an identifier for the current boot. It also changes when a machine that is itself a
+/// container restarts.
 ///
 /// # Errors
 /// `/proc` can't be read.
@@ -21,13 +21,14 @@ pub fn boot_name() -> io::Result<String> {
 /// one process of this boot.
 pub(crate) fn start_ticks(pid: u32) -> Option<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name, in parentheses, may hold anything; the 20th field behind it is the start time.
+    // The process name, in parentheses, may contain any character. The start time is the 20th field
+    // after it.
     let (_, fields) = stat.rsplit_once(')')?;
     fields.split_whitespace().nth(19)?.parse().ok()
 }
 
-/// A process' id in `/proc`. The shim is usually process 1 of a PID namespace, and its system calls
-/// use other ids.
+/// Returns a process's id as `/proc` shows it. The shim is usually process 1 of a PID namespace, so
+/// its system calls use different ids.
 pub(crate) fn host_pid(pidfd: &OwnedFd) -> Option<u32> {
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", pidfd.as_raw_fd())).ok()?;
     info.lines().find_map(|line| line.strip_prefix("Pid:"))?.trim().parse().ok()

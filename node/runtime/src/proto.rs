@@ -1,12 +1,13 @@
 //! The protocol between client and shim: frames of `u32 LE length | version (1) | bincode` on a
 //! unix stream socket.
 //!
-//! It is frozen, because a shim outlives many daemons. docs/explanations/shim-and-netd.md says how
-//! it can grow.
+//! The protocol is frozen, because a shim outlives many daemons. docs/explanations/shim-and-netd.md
+//! says how it can be extended.
 //!
-//! A connection carries requests and answers in turn. `Wait`, `Exec` and `Attach` take their
-//! connection over: `Wait` answers when the container ends, `Exec` answers twice (started, ended),
-//! and after `Attach` both sides send raw data frames: `kind (1) | u32 LE length | data`.
+//! A connection carries alternating requests and responses. `Wait`, `Exec` and `Attach` take over
+//! their connection: `Wait` gets its response when the container exits, `Exec` gets two responses
+//! (started, exited), and after `Attach` both sides send raw data frames:
+//! `kind (1) | u32 LE length | data`.
 
 #[cfg(test)]
 mod frozen;
@@ -15,7 +16,7 @@ use crate::{Exit, Failure, Stats};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use shoal_model::codec::{CodecError, plain};
 
-/// The first byte of a frame. A shim refuses other versions with a frame of this one.
+/// The first byte of a frame. A shim rejects any other version, with a response in this version.
 pub(crate) const PROTOCOL_VERSION: u8 = 1;
 
 /// Maximum bytes of one frame: 4 MiB. An exec's environment is the largest thing that travels.
@@ -75,21 +76,21 @@ pub(crate) enum Request {
     Delete {
         force: bool,
     },
-    /// Freezes the container until `Thaw`, the end of this connection, or the end of `limit_ms`.
-    /// The answer `Done` says that it is frozen. If anything but `Thaw` ends the freeze, `Refused`
-    /// is sent at once, whether or not `Done` was sent yet.
+    /// Freezes the container until `Thaw`, until this connection closes, or until `limit_ms` has
+    /// passed. The response `Done` means that the container is frozen. If anything but `Thaw` ends
+    /// the freeze, `Refused` is sent immediately, whether or not `Done` has been sent.
     Freeze {
         limit_ms: u64,
     },
-    /// Ends a freeze, and must be sent on the connection that requested it. The answer `Done` says
-    /// that the freeze has held until now.
+    /// Ends a freeze, and must be sent on the connection that requested it. The response `Done`
+    /// means that the container stayed frozen until now.
     Thaw,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct ExecRequest {
-    /// The OCI `Process` as JSON: OCI types leave fields out, which only a self-describing format
-    /// can carry.
+    /// The OCI `Process` as JSON. OCI types omit fields when serialized, which only a
+    /// self-describing format supports.
     pub(crate) process: String,
     pub(crate) stdin: bool,
     pub(crate) stdout: bool,
@@ -152,7 +153,7 @@ pub(crate) struct Refusal {
 pub(crate) enum RefusalKind {
     /// The container is in the wrong phase.
     WrongState,
-    /// The request makes no sense.
+    /// The request is invalid.
     Invalid,
     /// This host lacks a required feature, or the shim does not know the request.
     Unsupported,
@@ -175,7 +176,8 @@ pub(crate) fn frame<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 pub(crate) enum FrameError {
     #[error("a frame of {length} bytes is over the limit of {FRAME_BYTES_MAX}")]
     TooLong { length: usize },
-    /// The frame was skipped, and the connection is still usable.
+    /// The frame's message is not known to this version. The frame was skipped, and the connection
+    /// is still usable.
     #[error("the message is not part of shim protocol {PROTOCOL_VERSION}")]
     Unknown,
 }

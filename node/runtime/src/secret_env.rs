@@ -1,5 +1,5 @@
-//! Environment variables whose values must reach no disk. Records name only the files in memory
-//! that hold them.
+//! Environment variables whose values must never be written to disk. Persisted records contain only
+//! the paths of the in-memory files that hold the values.
 
 use oci_spec::runtime::Process;
 use serde::{Deserialize, Serialize};
@@ -10,11 +10,11 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretVariable {
     pub name: String,
-    /// A path of the host, on a tmpfs. The whole content is the value.
+    /// The host path of a file on a tmpfs. The file's whole content is the value.
     pub file: PathBuf,
 }
 
-/// The file of a [`SecretVariable`] is missing or is no text.
+/// The file of a [`SecretVariable`] is missing or is not valid text.
 #[derive(Debug, thiserror::Error)]
 #[error("failed to read the secret for the variable `{name}`")]
 pub struct UnreadableVariable {
@@ -24,11 +24,11 @@ pub struct UnreadableVariable {
 }
 
 impl SecretVariable {
-    /// Gives `process` the variable, in place of any other of its name. The process must not be
-    /// written to a disk afterwards.
+    /// Sets the variable in `process`, replacing any variable of the same name. `process` must not
+    /// be written to disk afterwards.
     ///
     /// # Errors
-    /// The file can't be read. No process may start without its variable then.
+    /// The file can't be read. The caller must not start the process without the variable.
     pub fn give_to(&self, process: &mut Process) -> Result<(), UnreadableVariable> {
         let value = std::fs::read_to_string(&self.file)
             .map_err(|err| UnreadableVariable { name: self.name.clone(), err })?;

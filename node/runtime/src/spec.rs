@@ -8,7 +8,7 @@ use oci_spec::runtime::{
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-/// Paths that show or change things of the host: hidden.
+/// Paths that are masked, because they expose or modify the host.
 const MASKED_PATHS: [&str; 12] = [
     "/proc/acpi",
     "/proc/asound",
@@ -24,7 +24,8 @@ const MASKED_PATHS: [&str; 12] = [
     "/sys/firmware",
 ];
 
-/// The paths that are hidden by default. Readings of power and heat leak what others compute.
+/// Returns the paths that are masked by default. They include power and thermal readings, which
+/// leak information about other workloads.
 pub fn masked_paths() -> &'static [String] {
     static PATHS: LazyLock<Vec<String>> = LazyLock::new(|| {
         let exists = |path: &String| Path::new(path).exists();
@@ -36,8 +37,8 @@ pub fn masked_paths() -> &'static [String] {
     &PATHS
 }
 
-/// Begins an option of a bind: only this path inside the source is mounted. No link may lead out of
-/// the source.
+/// The prefix of the bind mount option that mounts only a subpath of the source. No link may lead
+/// out of the source.
 pub const SUBPATH_OPTION: &str = "x-shoal.subpath=";
 /// An option of a read-only bind: mounts below the source stay writable.
 pub const WRITABLE_SUBMOUNTS_OPTION: &str = "x-shoal.writable-submounts";
@@ -52,12 +53,12 @@ pub const SHM_SIZE_BYTES: u64 = 64 << 20;
 /// `PATH` of an image that sets none.
 pub const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// A container with docker's defaults that runs `args` on `rootfs` in `cgroup` (a path below every
-/// hierarchy's root): own namespaces of all kinds but user, default capabilities, devices, seccomp
-/// profile, hidden paths.
+/// Returns the configuration of a container with Docker's defaults that runs `args` on `rootfs` in
+/// `cgroup` (a path below every hierarchy's root). It has new namespaces of all kinds except user,
+/// and the default capabilities, devices, seccomp profile and masked paths.
 ///
-/// The caller changes what the user asked for. `network` of [`namespaces`] has no path yet: without
-/// one the container gets an empty network namespace.
+/// The caller applies the user's settings to the result. The `network` entry of [`namespaces`] has
+/// no path yet, and without a path the container gets an empty network namespace.
 pub fn default_spec(rootfs: impl Into<PathBuf>, args: Vec<String>, cgroup: &Path) -> Spec {
     let mut root = Root::default();
     root.set_path(rootfs.into()).set_readonly(Some(false));
@@ -152,7 +153,8 @@ pub fn mount(destination: &str, typ: &str, source: &str, options: &[&str]) -> Mo
     mount
 }
 
-/// Docker's device rules: everything is refused, any node may be made, and the harmless ones used.
+/// Docker's device rules: everything is denied by default, any device node may be created, and the
+/// harmless devices may be used.
 pub fn device_rules() -> Vec<LinuxDeviceCgroup> {
     use LinuxDeviceType::{A, B, C};
     vec![

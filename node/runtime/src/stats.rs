@@ -43,7 +43,7 @@ pub struct MemoryStats {
     pub inactive_file_bytes: u64,
     pub anon_bytes: u64,
     pub file_bytes: u64,
-    /// How often the out-of-memory killer took a process.
+    /// The number of processes killed by the out-of-memory killer.
     pub oom_kills: u64,
 }
 

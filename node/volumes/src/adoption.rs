@@ -9,7 +9,7 @@ use shoal_tree::mirror::{Limits, Local, Pass};
 use std::path::Path;
 
 /// Checks that the local volume `name` can be renamed once the cluster volume has switched to its
-/// data. Until then it stays as it is.
+/// data. Until then, the local volume is left unchanged.
 pub(crate) async fn check_volume(context: &Context, name: &str) -> Result<()> {
     let failed = |why: &str| Err(VolumeError::Failed(format!("the local volume `{name}` {why}")));
     let is_renamed = name != context.volume().name;
@@ -29,8 +29,8 @@ pub(crate) async fn check_volume(context: &Context, name: &str) -> Result<()> {
     }
 }
 
-/// Copies a directory into the staged volume. A directory that changes meanwhile would give a torn
-/// copy, and is refused.
+/// Copies a directory into the staged volume. Fails if the directory changes in the meantime,
+/// because the copy would be inconsistent.
 pub(crate) async fn copy_directory(
     context: &Context,
     operation: OperationId,
@@ -59,8 +59,8 @@ pub(crate) async fn copy_directory(
     .await
 }
 
-/// Returns the directory's canonical path. Refuses the usual mistaken paths, such as an empty
-/// directory, which would give a database an empty volume. Blocks.
+/// Returns the directory's canonical path. Rejects paths that are usually mistakes, such as an
+/// empty directory, which would give a database an empty volume. Blocks.
 fn check_directory(given: &Path, data_root: &Path) -> Result<std::path::PathBuf> {
     let directory = given.canonicalize().map_err(VolumeError::disk("find", given))?;
     let entries = std::fs::read_dir(&directory).map_err(VolumeError::disk("read", &directory))?;

@@ -1,4 +1,4 @@
-//! Backups of volumes: making them. See docs/guides/backups.md.
+//! Creates backups of volumes. See docs/guides/backups.md.
 
 use crate::backup_note;
 use crate::capture::{self, Capture};
@@ -30,21 +30,21 @@ pub(crate) const TAG: &str = "shoal-volume";
 pub(crate) const NAME: &str = "volume";
 pub(crate) const ID: &str = "volume-id";
 /// How long a node waits before it creates a repository, so that the node that was previously
-/// allowed to do so has heard that it must stop.
+/// allowed to create it has been told to stop.
 const HANDOVER: Duration = Duration::from_secs(2);
-/// How often a node looks whether another has created the repository.
+/// How often a node checks whether another node has created the repository.
 const CREATION_PERIOD: Duration = Duration::from_secs(3);
 
-/// Backs the volume up by its policy, together with its group, and removes the backups that it does
-/// not keep.
+/// Backs up the volume according to its policy, together with its consistency group, and removes
+/// the backups that the policy does not retain.
 pub(crate) async fn make(context: &Context, home: &Path, id: OperationId) -> Result<MadeBackup> {
     let order = context.order.borrow().clone();
     let VolumeOrder { volume, backup_group: others, .. } = &order;
     let mut seat = context.rounds.join(id, volume, others);
     let (policy, restic) = open_own(context, &order)?;
     restic.keep_out_of(context.data_root()).await?;
-    // The repository is opened and its locks are awaited first. If that fails, no task has been
-    // paused and no disk space taken.
+    // The repository is opened, and its locks are awaited, before the capture. A failure here then
+    // has not paused any task or used any disk space.
     let begun = prepare(context, &restic).await?;
     restic.await_locks().await?;
     let id_tag = format!("{ID}={}", volume.id);
@@ -71,8 +71,8 @@ pub(crate) async fn make(context: &Context, home: &Path, id: OperationId) -> Res
             return Err(err);
         }
     };
-    // Without a freeze, a snapshot shows one instant only of its own volume, and not of the whole
-    // group.
+    // Without a freeze, a snapshot is crash-consistent only for its own volume, and not across the
+    // whole group.
     let is_frozen = !policy.pause_max.is_zero();
     let is_instant = split.is_none() && (is_frozen || (others.is_empty() && !capture.is_live()));
     let mut tags = vec![TAG.to_owned(), format!("{NAME}={}", volume.name), id_tag, backup_tag];
@@ -100,7 +100,8 @@ pub(crate) async fn make(context: &Context, home: &Path, id: OperationId) -> Res
 }
 
 /// At the first backup of a stack's volume, looks for the newest backup of an earlier volume with
-/// the same name. The deployment may have missed it, if the repository did not answer then.
+/// the same name. The deployment may have missed that backup if the repository was unreachable at
+/// the time.
 async fn namesake(restic: &Restic, volume: &Volume) -> Option<ShortId> {
     if volume.status.backups.last_success.is_some() || volume.stack().is_none() {
         return None;
@@ -133,8 +134,9 @@ async fn expected<'a>(
     })
 }
 
-/// Records a backup on the volume's disk, and then in the backup's report. A disk that was rolled
-/// back keeps its old note, so that the rollback is detected again if the report is lost.
+/// Records a backup in a note on the volume's disk, and then in the backup's report. If the disk
+/// was rolled back, its old note is left unchanged, so that the rollback is detected again if the
+/// report is lost.
 async fn note(home: &Path, made: &mut MadeBackup, note: DiskNote) {
     let Some(found) = made.inventory.as_mut().filter(|found| found.forgotten.is_none()) else {
         return;
@@ -189,8 +191,8 @@ pub(crate) fn open(repository: &Repository, credentials: Option<Credentials>) ->
     Restic::new(&repository.location, &credentials.ok_or_else(missing)?)
 }
 
-/// Returns once the repository exists and opens, perhaps with a warning. The leader says which node
-/// may create it.
+/// Waits until the repository exists and can be opened, and returns a warning if there is one. The
+/// leader decides which node may create the repository.
 async fn prepare(context: &Context, restic: &Restic) -> Result<Option<String>> {
     let mut order = context.order.clone();
     while !restic.exists().await? {

@@ -1,9 +1,9 @@
 //! The primary node's local record of its last backup. It lets the node detect that its own disk
 //! was reverted to a snapshot.
 //!
-//! A note is an empty file beside the volume's record, `backed-up.TIME`. It is synced before the
-//! leader hears of it, so only a disk that was rolled back has a note that is older than the backup
-//! catalog.
+//! The note is an empty file named `backed-up.TIME`, next to the volume's record. It is synced
+//! before the backup is reported to the leader. So a note that is older than the backup catalog
+//! means that the disk was rolled back.
 
 use crate::error::{Result, VolumeError};
 use shoal_model::Timestamp;
@@ -20,7 +20,7 @@ pub(crate) async fn read(home: &Path) -> Result<Timestamp> {
         .await
 }
 
-/// Durably notes a backup. The note never goes back, whatever the clock does.
+/// Durably records a backup. The recorded time never decreases, even if the clock is set back.
 pub(crate) async fn write(home: &Path, at: Timestamp) -> Result<()> {
     let home = home.to_owned();
     blocking(move || advance(&home, at).map_err(VolumeError::disk("write to", &home))).await

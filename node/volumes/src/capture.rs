@@ -2,8 +2,8 @@
 //! backup program reads it.
 //!
 //! The view is a btrfs snapshot if possible. Otherwise it is a copy, and the containers are frozen
-//! while the last changes are copied. Its path is the same for every backup, and no task can
-//! redirect a path below it. Several volumes are taken under one freeze.
+//! while the last changes are copied. The view has the same path for every backup, and no task can
+//! redirect a path below it. Several volumes are captured under a single freeze.
 
 use futures_util::FutureExt as _;
 use futures_util::future::{join_all, pending, select_all, try_join_all};
@@ -22,15 +22,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The directory with the files, in the scratch directory.
+/// The subdirectory of the scratch directory that contains the captured files.
 const DATA: &str = "data";
 /// The maximum number of copy passes before a freeze. Passes go on only while each is much shorter
 /// than the one before.
 const EARLY_PASSES_MAX: u32 = 6;
-/// The maximum number of attempts at a freeze, which breaks if a container stops or crashes.
+/// The maximum number of freeze attempts. A freeze is interrupted if a container stops or crashes.
 const FREEZES_MAX: u32 = 3;
-/// The upper limit of the disk space that a copy must leave free, which is otherwise a twentieth of
-/// the disk.
+/// A copy must leave a twentieth of the disk free, but never more than this.
 const RESERVE_BYTES_MAX: u64 = 10 << 30;
 const SPACE_WATCH_PERIOD: Duration = Duration::from_millis(50);
 /// Links on a mount with this flag can be read, but not followed.
@@ -39,7 +38,7 @@ const MS_NOSYMFOLLOW: MsFlags = MsFlags::from_bits_retain(256);
 const WITHOUT_A_COPY: &str = "write a dump with `--before` and set `--max-pause 0`, or give the volume snapshots with \
                               `shoal volume update --snapshots` or a data root on btrfs";
 
-/// Why there is no [`Capture`]. The volume is unchanged, and its containers run.
+/// Why a [`Capture`] failed. The volume is unchanged, and its containers are running.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CaptureError {
     #[error("volume `{0}` has no data on this node's disk")]
@@ -78,13 +77,13 @@ pub(crate) enum CaptureError {
 /// A capture error that can be shared, because one failure may hit several volumes.
 type SharedError = Arc<CaptureError>;
 
-/// A volume whose files are wanted.
+/// A request to capture one volume.
 pub(crate) struct Request {
     pub(crate) name: String,
     /// The scratch directory for this volume, which is made if it is missing.
     pub(crate) scratch: PathBuf,
-    /// The longest freeze. With zero there is none, and without snapshots the files are then the
-    /// live ones.
+    /// The maximum duration of the freeze. With zero, containers are not frozen, and a volume that
+    /// doesn't support snapshots is read live.
     pub(crate) pause_max: Duration,
 }
 
@@ -92,11 +91,11 @@ pub(crate) struct Request {
 pub(crate) struct Captures {
     /// The result for each volume, in the order of the requests.
     pub(crate) each: Vec<Result<Capture, SharedError>>,
-    /// Why the volumes that allow a freeze were not captured at one instant, if they were not.
+    /// Why the volumes that allow a freeze could not be captured together, if they were not.
     pub(crate) split: Option<String>,
 }
 
-/// The files of a volume. They are removed in the background when this is dropped.
+/// The captured files of a volume. They are removed in the background when this is dropped.
 pub(crate) struct Capture {
     name: String,
     path: PathBuf,
@@ -121,7 +120,8 @@ enum Way {
     Copy(Arc<Mutex<Local>>),
 }
 
-/// The use of a scratch directory. The next use waits until this one has been cleaned up.
+/// Exclusive use of a scratch directory. The next user waits until this one's files have been
+/// cleaned up.
 #[derive(Debug)]
 struct Scratch(Mutex<Option<Leavings>>);
 
@@ -178,7 +178,8 @@ async fn settle(
     }
 }
 
-/// Brings the files to one instant, and returns the time for which containers were frozen.
+/// Freezes the containers to make the captures crash-consistent, and returns how long they were
+/// frozen.
 async fn freeze(engine: &EngineHandle, captures: &[&Capture]) -> Result<Duration, CaptureError> {
     let Some(pause_max) = captures.iter().map(|capture| capture.pause_max).min() else {
         return Ok(Duration::ZERO);
@@ -230,12 +231,12 @@ impl Capture {
         self.pause
     }
 
-    /// Whether the files are those that the tasks are changing.
+    /// Whether the capture reads the live files, which the tasks may still change.
     pub(crate) const fn is_live(&self) -> bool {
         matches!(self.way, Way::Live(_))
     }
 
-    /// Returns only if the disk fills up while it has the copy or the snapshot. The volume's tasks
+    /// Returns only if the disk fills up while the copy or the snapshot exists. The volume's tasks
     /// then have priority for the space.
     pub(crate) async fn crowded(&self) -> CaptureError {
         loop {
@@ -308,7 +309,8 @@ impl Capture {
         Ok(capture)
     }
 
-    /// Puts the files at their path, after a freeze that has taken `pause` or has failed.
+    /// Makes the captured files available at the capture's path. `pause` is the duration of the
+    /// freeze, or its error.
     async fn show(mut self, pause: Result<Duration, SharedError>) -> Result<Self, SharedError> {
         match pause {
             Ok(pause) => self.pause = pause,
@@ -338,7 +340,8 @@ impl Capture {
         // A disk that is nearly full already can still spare a little for a small volume.
         let reserve = (total_bytes / 20).min(RESERVE_BYTES_MAX).min(free_bytes / 10 * 9);
         let space = free_bytes - reserve;
-        // Reflinks use no disk space. If they turn out not to work, the pass stops at the reserve.
+        // The size is not checked if reflinks may work, because they use no disk space. If they
+        // turn out not to work, the copy pass stops when it reaches the reserve.
         if size > space && !may_share {
             let size = size.div_ceil(1 << 20);
             let space = space >> 20;
@@ -347,7 +350,7 @@ impl Capture {
         Ok(reserve)
     }
 
-    /// Does all that can be done before the freeze.
+    /// Does as much of the work as possible before the freeze.
     async fn catch_up(&self) -> Result<(), CaptureError> {
         let Way::Copy(mirror) = &self.way else { return Ok(()) };
         let mut previous = self.pass(mirror, Pass::Early).await?;
@@ -360,7 +363,8 @@ impl Capture {
         Ok(())
     }
 
-    /// Does what needs the freeze. A snapshot counts only once the freeze is known to have held.
+    /// Does the work that requires the freeze. A returned snapshot is valid only once the freeze is
+    /// known to have lasted throughout.
     async fn finish(&self) -> Result<Option<Snapshot>, CaptureError> {
         match &self.way {
             Way::Live(_) => Ok(None),
@@ -425,7 +429,7 @@ impl Capture {
 impl Scratch {
     /// Creates, locks and empties the scratch directory. Blocks.
     fn open(dir: &Path) -> io::Result<Self> {
-        // The copy may have programs that run as root, so no user of the host may reach it.
+        // The copy may contain setuid-root programs, so no user of the host may access it.
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(dir)?;
         let lock = File::open(dir)?;
@@ -490,7 +494,8 @@ impl Space {
     }
 }
 
-/// The store of a volume, and the free space below which a snapshot must go. Blocks.
+/// Returns the store of a volume, and the amount of free space below which a snapshot must be
+/// deleted. Blocks.
 fn snapshot_reserve(home: &Path) -> Result<(Store, u64), EngineError> {
     let store = Store::open(home)?;
     // Freeing a snapshot's space takes a moment, so the reserve is doubled. It is at most half of
@@ -499,7 +504,7 @@ fn snapshot_reserve(home: &Path) -> Result<(Store, u64), EngineError> {
     Ok((store, reserve_bytes))
 }
 
-/// The space that further writes can have. Blocks.
+/// Returns the free space that is available to further writes. Blocks.
 fn unpromised_bytes(store: &Store) -> Result<u64, EngineError> {
     Ok(store.space()?.free_bytes.saturating_sub(store.promised_bytes()))
 }
@@ -512,8 +517,8 @@ async fn on_disk<T: Send + 'static>(
     done.map_err(|err| CaptureError::Disk { name: name.to_owned(), err })
 }
 
-/// Mounts a directory for reading. A task that swaps a directory for a link then leads the reader
-/// nowhere.
+/// Bind-mounts a directory read-only, and without following symbolic links. So a task that replaces
+/// a directory with a link can't redirect the reader.
 fn show(from: &Path, to: &Path) -> io::Result<()> {
     let none = None::<&str>;
     let harmless = MsFlags::MS_RDONLY | MsFlags::MS_NOSUID | MsFlags::MS_NODEV | MS_NOSYMFOLLOW;

@@ -1,9 +1,10 @@
 //! Stores the cluster's own state in a backup repository, along with the images that no registry
 //! has.
 //!
-//! A snapshot is one tar file: `backup.key` and `cluster.bak`, as `shoal swarm restore --key-file`
-//! takes them, and then the entries of an image archive. It is streamed in both directions. So it
-//! needs no space on a manager's disk, and leaves nothing there that autolock would have to seal.
+//! A restic snapshot contains one tar file: `backup.key` and `cluster.bak`, in the form that
+//! `shoal swarm restore --key-file` reads, followed by the entries of an image archive. The file is
+//! streamed both for backup and for restore. So it needs no space on a manager's disk, and leaves
+//! nothing there that autolock would have to seal.
 
 use crate::error::{Result, VolumeError};
 use crate::promise::Promises;
@@ -40,7 +41,7 @@ const KEY_ENTRY: &str = "backup.key";
 const STATE_ENTRY: &str = "cluster.bak";
 const KEY_PREFIX: &str = "SWMKEY-1-";
 const BLOCK_BYTES: usize = 512;
-/// Maximum bytes of a state. It is checked in memory.
+/// Maximum size of the cluster state, which is verified in memory.
 const STATE_BYTES_MAX: u64 = 2 << 30;
 
 /// A sealed state with its key.
@@ -55,7 +56,7 @@ pub struct Contents {
     pub at: Timestamp,
     /// The ids of images on this node, with their tags.
     pub images: BTreeMap<Digest, BTreeSet<Reference>>,
-    /// Says which images are lacking, and why.
+    /// A warning that says which images are missing, and why.
     pub warning: Option<String>,
 }
 
@@ -88,7 +89,7 @@ impl<'a> Order<'a> {
     }
 }
 
-/// Makes a backup, and removes those that are not kept.
+/// Creates a backup, and removes the backups that are not to be retained.
 pub fn write<'a>(
     engine: &'a EngineHandle,
     order: Order<'a>,
@@ -193,7 +194,8 @@ impl Found {
         )
     }
 
-    /// Gives the images to this node. Their content is checked against their digests.
+    /// Loads the backup's images into this node's store. Their content is checked against their
+    /// digests.
     pub fn load_images<'a>(&'a self, engine: &'a EngineHandle) -> BoxFuture<'a, Result<()>> {
         if self.snapshot.tag(IMAGES).is_some_and(|count| count == "0") {
             return Box::pin(async { Ok(()) });
@@ -206,8 +208,8 @@ impl Found {
     }
 }
 
-/// Refuses the newest backup if it carries a caveat. A restore drill or a server that was rolled
-/// back makes backups that are the newest, but hold an old state.
+/// Rejects the newest backup if it is marked with a caveat. A restore test, or a server that was
+/// rolled back, creates backups that are the newest but contain an old state.
 fn require_undisputed(newest: &Snapshot, earlier: &[Snapshot]) -> Result<()> {
     let Some(doubt) = caveat(newest) else { return Ok(()) };
     let line = |Snapshot { id, at, host, .. }: &Snapshot| {

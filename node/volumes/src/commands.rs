@@ -12,13 +12,14 @@ use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// The longest time for a command. It may write the dump of a large database.
+/// The timeout for a command. It is long, because the command may dump a large database.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(6 * 3600);
 /// The maximum number of characters of a command's output that are quoted.
 const OUTPUT_CHARS_MAX: usize = 500;
 
-/// Runs its argument so that a pipeline fails if any of its parts does. dash can do that only since
-/// 0.5.13, so bash stands in for it, with the same `echo`.
+/// A script that runs its argument with `pipefail`, so that a pipeline fails if any of its commands
+/// does. dash supports that only since 0.5.13, so bash is the fallback, configured so that its
+/// `echo` behaves like dash's.
 const WITH_PIPEFAIL: &str = r#"
 if (set -o pipefail) 2>/dev/null; then exec /bin/sh -o pipefail -c "$1"; fi
 if command -v bash >/dev/null; then exec bash --posix -O xpg_echo -o pipefail -c "$1"; fi
@@ -69,7 +70,7 @@ impl Commands {
         }
     }
 
-    /// Runs the `after` command, which goes on if the future is dropped.
+    /// Runs the `after` command, which keeps running if the future is dropped.
     pub(crate) async fn end(self) -> Result<()> {
         drop(self.reading);
         self.after.await.map_err(|_| VolumeError::stopping())?

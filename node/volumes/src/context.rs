@@ -27,19 +27,19 @@ pub(crate) const REASON_CHARS_MAX: usize = 500;
 /// The reports about all volumes of this node.
 pub(crate) type Reports = watch::Sender<BTreeMap<VolumeId, Noted>>;
 
-/// A report, whose [`VolumeReport::copy_age`] is worked out each time that it is sent.
+/// A report whose [`VolumeReport::copy_age`] is recomputed each time it is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Noted {
     pub(crate) report: VolumeReport,
-    /// The moment of the node's standby copy.
+    /// The point in time that the node's standby copy reflects.
     pub(crate) copied_at: Option<Instant>,
-    /// Whether the node has yet to look at the volume's data. The report is held back while this or
-    /// `is_copy_unknown` is set, because it would say that the data or the copy is gone.
+    /// Whether the node has not inspected the volume's data yet. The report is withheld while this
+    /// or `is_copy_unknown` is set, because it would wrongly say that the data or the copy is gone.
     pub(crate) is_data_unknown: bool,
     pub(crate) is_copy_unknown: bool,
 }
 
-/// What a standby says about its copy. The default says that it has none.
+/// A standby's report about its copy. The default means that it has no copy.
 #[derive(Debug, Default)]
 pub(crate) struct CopyReport {
     pub(crate) moment: Option<Instant>,
@@ -49,7 +49,8 @@ pub(crate) struct CopyReport {
     pub(crate) snapshots: Vec<u128>,
 }
 
-/// One epoch of one volume on this node. All its jobs are dropped when the epoch or the order ends.
+/// One epoch of one volume on this node. All of its jobs are dropped when the epoch ends or the
+/// leader withdraws the `VolumeOrder`.
 #[derive(Clone)]
 pub struct Context {
     pub engine: EngineHandle,
@@ -57,7 +58,7 @@ pub struct Context {
     pub node_id: NodeId,
     /// The volume and its epoch.
     pub marker: GenerationMarker,
-    /// The newest order. Clone it to wait for changes.
+    /// The leader's latest instructions for this volume. Clone the receiver to wait for changes.
     pub order: watch::Receiver<VolumeOrder>,
     pub(crate) peers: Arc<dyn Connector>,
     pub(crate) reports: Reports,
@@ -74,7 +75,7 @@ pub(crate) struct Hello {
 }
 
 impl Context {
-    /// The volume of the newest order.
+    /// Returns the volume as the latest `VolumeOrder` describes it.
     pub fn volume(&self) -> Volume {
         self.order.borrow().volume.clone()
     }
@@ -84,12 +85,12 @@ impl Context {
         &self.engine.options().data_root
     }
 
-    /// Changes the report. The leader hears of it only if something differs.
+    /// Updates the report. It is sent to the leader only if something has changed.
     pub fn report(&self, change: impl FnOnce(&mut VolumeReport)) {
         self.note(|noted| change(&mut noted.report));
     }
 
-    /// Reports this node's newest whole standby copy.
+    /// Reports this node's newest complete standby copy.
     pub(crate) fn report_copy(&self, copy: CopyReport) {
         let is_holder = self.order.borrow().volume.node_id == self.node_id;
         let CopyReport { moment, epoch, serial, snapshots } = copy;
@@ -132,7 +133,7 @@ impl Context {
         self.report(|report| report.held.as_mut().map_or((), change));
     }
 
-    /// The volume that an operation stages on its target.
+    /// Returns the volume that an operation stages on its target node.
     pub fn stage_of(&self, operation: OperationId) -> VolumeStage {
         let volume = self.volume();
         VolumeStage {
@@ -147,11 +148,11 @@ impl Context {
         }
     }
 
-    /// Opens a stream from the primary node to another node of the order, and waits until that node
-    /// has accepted it.
+    /// Opens a stream from the primary node to another node that the `VolumeOrder` lists, and waits
+    /// until that node has accepted it.
     ///
     /// # Errors
-    /// The node can't be reached, or its own order does not agree yet.
+    /// The node can't be reached, or its own `VolumeOrder` does not match yet.
     pub async fn open(&self, node_id: NodeId, method: Method) -> Result<RpcStream> {
         let peer = self.order.borrow().peers.iter().find(|peer| peer.node_id == node_id).cloned();
         let unavailable = |why: &str| VolumeError::Unavailable(format!("node `{node_id}` {why}"));

@@ -5,11 +5,13 @@ use shoal_model::Timestamp;
 use shoal_model::volume::Retention;
 use std::time::Duration;
 
-/// How far the clock of the node that made an earlier backup may be ahead.
+/// The maximum tolerated clock skew: how far ahead the clock of the node that made an earlier
+/// backup may be.
 pub(crate) const CLOCK_ERROR_MAX: Duration = Duration::from_secs(5 * 60);
 pub(crate) const DAY_SECONDS: i64 = 24 * 3600;
 
-/// The backups that the counts keep: the newest of each of the last periods that have any, in UTC.
+/// Returns the backups that the retention counts keep: the newest backup of each of the most recent
+/// periods that contain a backup. Periods are in UTC.
 pub(crate) fn counted<T: Copy>(
     newest_first: &[T],
     keep: Retention,

@@ -27,13 +27,13 @@ pub enum VolumeError {
     /// A possibly temporary failure, with a message for the user.
     #[error("{0}")]
     Unavailable(String),
-    /// A reason that only the user can remove, in words for the user.
+    /// A failure that only the user can fix, with a message for the user.
     #[error("{0}")]
     Failed(String),
 }
 
 impl VolumeError {
-    /// Whether an operation is given up for this. Otherwise its step is repeated.
+    /// Whether this error aborts an operation. Otherwise the failed step is retried.
     pub fn is_lasting(&self) -> bool {
         match self {
             Self::Engine(EngineError::ShuttingDown | EngineError::WorkLost { .. })

@@ -1,4 +1,5 @@
-//! The stream to the leader: orders come in, and reports go out. It has no timer while it is open.
+//! The stream on which the node receives volume orders from the leader, and sends reports back. It
+//! uses no timer while it is open.
 
 use crate::context::{Noted, Reports};
 use shoal_engine::EngineHandle;
@@ -16,7 +17,8 @@ use tokio::sync::watch;
 /// The pause before a disk that could not be read is tried again.
 const READ_AGAIN_PAUSE: Duration = Duration::from_secs(2);
 
-/// The newest orders. `None` until a leader has sent any, which is different from having none.
+/// The latest orders from the leader. `None` means that no leader has sent orders yet, which is
+/// different from an empty list.
 pub(crate) type Orders = Option<Arc<Received>>;
 
 /// Orders, and the number of the stream that brought them.
@@ -47,8 +49,8 @@ impl Feed for VolumeFeed {
         let receiving = async {
             loop {
                 match receiver.recv::<VolumeOrders>().await {
-                    // New orders always replace the last ones. A leader's first orders are from a
-                    // linearizable read, so no stream brings older ones.
+                    // New orders always replace the previous ones. A leader's first orders come
+                    // from a linearizable read, so no stream can deliver outdated orders.
                     Ok(Some(VolumeOrders { volumes, .. })) => {
                         self.orders
                             .send_replace(Some(Arc::new(Received { stream: number, volumes })));
@@ -67,7 +69,8 @@ impl Feed for VolumeFeed {
 }
 
 impl VolumeFeed {
-    /// Sends the reports after each change, and with them what is on the disk if that has changed.
+    /// Sends the reports after each change. The list of data found on the disk is included if it
+    /// has changed.
     async fn send(&self, sender: &mut RpcSender) -> StreamError {
         let mut reports = self.reports.subscribe();
         let mut disk = self.engine.volume_found_changes();
@@ -75,17 +78,18 @@ impl VolumeFeed {
         loop {
             let noted: Vec<Noted> = reports.borrow_and_update().values().cloned().collect();
             is_found_due |= disk.borrow_and_update().has_changed();
-            // A disk that can't be read must not count as empty, so the leader goes on waiting for
-            // it.
+            // A disk that can't be read must not be reported as empty, so the leader keeps waiting
+            // for its contents.
             let found = if is_found_due { self.found().await } else { None };
             is_found_due &= found.is_none();
-            // The ages are worked out last, because any delay after that makes a copy seem younger.
+            // The ages are computed last, because any delay between computing and sending them
+            // makes a copy seem newer than it is.
             let list = noted.iter().filter_map(as_of_now).collect();
             if let Err(err) = sender.send(&VolumeReports { reports: list, found }).await {
                 return err;
             }
             tokio::select! {
-                // `self` has both senders, so neither can fail.
+                // `self` owns the senders of both channels, so neither wait can fail.
                 _ = reports.changed() => {}
                 _ = disk.changed() => is_found_due = true,
                 () = tokio::time::sleep(READ_AGAIN_PAUSE), if is_found_due => {}

@@ -13,7 +13,8 @@ use shoal_model::volume::Fate;
 use shoal_model::volume::feed::VolumeOrder;
 use shoal_model::volume::status::FormerData;
 
-/// Follows the former data that the order has for this node.
+/// Handles the data of earlier epochs that the order lists for this node, and follows changes to
+/// that list.
 pub(crate) async fn tend(context: &Context) {
     let own = |order: &VolumeOrder| {
         let all = order.volume.status.former.iter();
@@ -26,7 +27,8 @@ async fn settle_all(context: &Context, all: Vec<FormerData>) {
     context.report(|report| {
         report.former.retain(|(epoch, _)| all.iter().any(|former_data| former_data.epoch == *epoch))
     });
-    // All are handled side by side, so that data which is still in use does not hold up the rest.
+    // All entries are handled concurrently, so that data which is still in use does not block the
+    // rest.
     join_all(all.iter().map(|former| follow(context, former).boxed())).await;
 }
 
@@ -70,7 +72,7 @@ async fn settle(context: &Context, former: &FormerData) -> Result<()> {
     if former.fate == Fate::Discard
         && let Some(name) = name.take()
     {
-        // The engine refuses this while any container has the volume.
+        // The engine refuses the removal while any container uses the volume.
         context.engine.volume_remove(&name, true).await?;
         tracing::info!(volume = name, "removed data of a volume that is no longer needed");
     }
@@ -78,9 +80,9 @@ async fn settle(context: &Context, former: &FormerData) -> Result<()> {
     Ok(())
 }
 
-/// Whether this is a preview's volume, and the preview has not made the local volume of its name. A
-/// volume takes over a directory that it finds in its first epoch, and one that is put in its place
-/// by hand.
+/// Whether this volume belongs to a preview, but the local volume of the same name was not created
+/// by that preview. This can happen because a volume adopts a directory that already exists in its
+/// first epoch, or that is put in its place manually.
 pub(crate) async fn is_foreign(context: &Context) -> Result<bool> {
     let volume = context.volume();
     let Some(mark) = volume.labels.get(PREVIEW_LABEL) else { return Ok(false) };
@@ -88,7 +90,8 @@ pub(crate) async fn is_foreign(context: &Context) -> Result<bool> {
     Ok(labels.get(PREVIEW_LABEL) != Some(mark))
 }
 
-/// Renames the volume that still has the name, if it is that data and not a new one of the user's.
+/// Renames the local volume that still has the volume's name, provided that it contains the former
+/// data and is not a new volume that the user has created.
 async fn set_aside(
     context: &Context,
     former: &FormerData,
@@ -103,7 +106,7 @@ async fn set_aside(
     }
     if let Some(snapshot) = former.copy_snapshot {
         // Once the leader knows the name under which the old data was retained, the standby copy
-        // holds the new data, and is left alone.
+        // contains the new data, and must not be touched.
         return match former.retained_as {
             Some(_) => Ok(None),
             None => copies::set_aside(context, marker, snapshot).await,

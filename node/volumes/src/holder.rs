@@ -19,19 +19,19 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// The wait before a volume is measured. It doubles up to [`MEASURE_PERIOD_MAX`] while containers
-/// run on it.
+/// The initial delay before a volume's size is measured. It doubles up to [`MEASURE_PERIOD_MAX`]
+/// while containers use the volume.
 const MEASURE_PERIOD_MIN: Duration = Duration::from_secs(2);
 const MEASURE_PERIOD_MAX: Duration = Duration::from_secs(30 * 60);
 
-/// The wait is at least this many times as long as the last measurement.
+/// The delay between measurements is at least this multiple of the last measurement's duration.
 const MEASURE_REST_FACTOR: u32 = 200;
 
-/// A new size is reported once it differs by this part of the last one, because each report is a
-/// write to the store.
+/// A new size is reported only once it differs from the last reported size by
+/// `1 / SIZE_STEP_DIVISOR`, because each report causes a write to the store.
 const SIZE_STEP_DIVISOR: u64 = 20;
 
-/// How often a primary node looks for data that it lacks, such as an image that did not mount.
+/// How often a primary node checks again for missing data, such as an image that failed to mount.
 const MISSING_PERIOD: Duration = Duration::from_secs(30);
 
 /// Puts the staged data of this epoch in place, if there is any.
@@ -56,8 +56,8 @@ async fn try_activate(context: &Context) -> Result<()> {
     Ok(())
 }
 
-/// Puts the new data in place, however long that takes. Whatever prevents it is reported to the
-/// user.
+/// Activates the new data, retrying for as long as necessary. Any error that prevents the
+/// activation is reported to the user.
 pub(crate) async fn activate(context: &Context) {
     let mut retries = Retries::default();
     let mut failed = None;
@@ -77,7 +77,8 @@ pub(crate) async fn activate(context: &Context) {
     context.report(|report| drop(report.operation.take_if(|(id, _)| Some(*id) == failed)));
 }
 
-/// Runs all jobs of the primary node that follow [`activate`], whenever it has the data.
+/// Runs the primary node's jobs that come after [`activate`], whenever the node has the volume's
+/// data.
 pub(crate) async fn hold(context: &Context, holdings: &Holdings) {
     let mut orders = context.order.clone();
     let name = context.volume().name;
@@ -144,11 +145,13 @@ async fn work_on(context: &Context, holdings: &Holdings, local: LocalVolume) {
     );
 }
 
-/// The local volume, if it has the data of this epoch and no standby has newer.
+/// Returns the local volume, provided that it contains the data of this epoch and no standby has
+/// newer data.
 async fn adopt(context: &Context) -> Result<Option<LocalVolume>> {
     let volume = context.volume();
     let marker = context.marker;
-    // A new volume that waits for its restore has nothing to do with a local one of the same name.
+    // A new volume that is waiting for its restore is unrelated to any local volume of the same
+    // name.
     let local = context.engine.volume_local(&volume.name).await?;
     let Some(local) = local.filter(|_| marker.epoch > 1 || !volume.status.awaits_data) else {
         return Ok(None);
@@ -167,7 +170,8 @@ async fn adopt(context: &Context) -> Result<Option<LocalVolume>> {
     Ok(Some(local))
 }
 
-/// Fails an operation that needs the data. Only a volume that has never had any is made empty.
+/// Handles an operation while the data is missing: fails the operation if it needs the data. Only a
+/// volume that has never had any data is created empty.
 async fn go_without_data(context: &Context) {
     let volume = context.volume();
     let Some(operation) = volume.status.operation else { return };
@@ -236,7 +240,8 @@ async fn check_repository(context: &Context, local: &LocalVolume, id: OperationI
     context.report_held(|held| held.check = Some((id, outcome)));
 }
 
-/// Measures the volume ever less often while containers run on it, and not at all while none does.
+/// Measures the volume's size at growing intervals while containers use it, and not at all while it
+/// is unused.
 async fn measure(context: &Context, local: &LocalVolume) {
     /// Only one volume is measured at a time, to leave the disk's bandwidth to the tasks.
     static TURN: Semaphore = Semaphore::const_new(1);

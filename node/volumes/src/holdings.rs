@@ -5,11 +5,11 @@ use shoal_model::VolumeId;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 
-/// The held volumes that have snapshots. Clones share them.
+/// The volumes that have snapshots and whose primary is this node. Clones share the same map.
 #[derive(Clone, Default)]
 pub(crate) struct Holdings(watch::Sender<BTreeMap<VolumeId, Context>>);
 
-/// Keeps a volume among the [`Holdings`] until it is dropped.
+/// A guard that keeps a volume in the [`Holdings`] until the guard is dropped.
 pub(crate) struct Holding {
     holdings: Holdings,
     context: Context,
@@ -21,7 +21,7 @@ impl Holdings {
         Holding { holdings: self.clone(), context: context.clone() }
     }
 
-    /// Wakes those who watch, because the orders of the volumes may have changed.
+    /// Wakes all watchers, because the orders of the volumes may have changed.
     pub(crate) fn touch(&self) {
         self.0.send_modify(|_| {});
     }

@@ -1,8 +1,9 @@
-//! Keeps a volume's btrfs image large enough for its size, and reports where that fails.
+//! Keeps a volume's btrfs image large enough for the volume's configured size, and reports when
+//! that fails.
 //!
-//! An image is created with spare space for random writes. Writes in large scattered batches can
-//! waste more, and snapshots add to that, so an image that runs short grows further while its files
-//! are within the size.
+//! An image is created with spare space for random writes. Large batches of scattered writes can
+//! waste more than that, and snapshots use space too. So an image that runs low on space grows
+//! further, as long as its files are within the volume's size.
 
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
@@ -57,9 +58,9 @@ pub(crate) async fn tend(context: &Context, local: &LocalVolume) {
     }
 }
 
-/// Grows an image to what `size_bytes` needs, and by a further step if it is short of space and
-/// `may_exceed` that. A full disk is not an error, because the image is as usable as before.
-/// Blocks.
+/// Grows an image to the size that `size_bytes` requires. If `may_exceed` is set and the image is
+/// low on space, grows it by a further step. A full disk is not an error, because the image remains
+/// as usable as before. This call blocks.
 ///
 /// # Errors
 /// The image is gone.
@@ -80,9 +81,9 @@ pub(crate) fn enlarge(
     Ok((missing_bytes > 0).then_some(Shortage::TooSmall { missing_bytes }))
 }
 
-/// Whether the image should grow, because less than one and a half times its reserve is free. That
-/// lies between twice the reserve, where the snapshots of absent standbys are given up, and the
-/// reserve, where all others are.
+/// Whether the image should grow, because its free space is below 1.5 times its reserve. This
+/// threshold lies between two others: at twice the reserve, the snapshots for absent standbys are
+/// deleted, and at the reserve itself, all other snapshots are.
 fn is_crowded(store: &Store) -> bool {
     store.space().is_ok_and(|space| space.free_bytes < space.reserve_bytes / 2 * 3)
 }

@@ -1,4 +1,5 @@
-//! How jobs follow an order, and how they are repeated.
+//! Helpers that restart a volume's jobs when the leader's order changes, and that retry failed
+//! jobs.
 
 use crate::context::Context;
 use crate::error::{Result, VolumeError};
@@ -13,7 +14,7 @@ use std::time::Duration;
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
-/// The waits between the attempts of one job.
+/// The backoff between the attempts of one job.
 #[derive(Debug)]
 pub(crate) struct Retries {
     backoff: Backoff,
@@ -28,7 +29,8 @@ impl Default for Retries {
 }
 
 impl Retries {
-    /// Logs `err` unless the last attempt had the same, and waits before the next one.
+    /// Logs `err` unless the previous attempt failed with the same error, and waits before the next
+    /// attempt.
     pub(crate) async fn after(&mut self, volume: &str, err: &VolumeError) {
         let text = chain(err);
         if text != self.last_text {
@@ -40,8 +42,8 @@ impl Retries {
 }
 
 impl Context {
-    /// Runs `job` for what `wanted` reads from the order, and drops it as soon as that changes.
-    /// Ends with the order.
+    /// Runs `job` with the value that `wanted` extracts from the order, and cancels the job as soon
+    /// as that value changes. Returns when the order ends.
     pub(crate) async fn follow<'a, K: Clone + PartialEq>(
         &'a self,
         wanted: impl Fn(&VolumeOrder) -> Option<K>,
@@ -67,7 +69,7 @@ impl Context {
         }
     }
 
-    /// Repeats `attempt` until it works.
+    /// Retries `attempt` until it succeeds.
     pub(crate) async fn insist<'a, T>(&self, attempt: impl Fn() -> BoxFuture<'a, Result<T>>) -> T {
         let mut retries = Retries::default();
         loop {
@@ -91,7 +93,7 @@ impl Context {
         self.report(|report| report.operation = Some((operation, progress)));
     }
 
-    /// Gives an operation up. The volume stays as it is.
+    /// Aborts an operation. The volume is left unchanged.
     pub(crate) fn fail(&self, operation: OperationId, err: &VolumeError) {
         tracing::warn!(
             volume = self.volume().name,
@@ -119,8 +121,8 @@ impl Context {
         Ok(())
     }
 
-    /// Fails if a standalone container runs on the volume. The managers stop only tasks, so it
-    /// would keep the volume closed for as long as it runs.
+    /// Fails if a standalone container is running on the volume. The managers stop only tasks, so
+    /// such a container would keep the volume closed for as long as it runs.
     pub(crate) fn refuse_other_containers(&self) -> Result<()> {
         let name = self.volume().name;
         match self.engine.volume_runs(&name).iter().find(|run| !run.is_task) {

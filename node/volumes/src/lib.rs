@@ -1,8 +1,8 @@
 //! A node's part in moving, copying, backing up and restoring the volumes of its cluster. See
 //! docs/explanations/volumes.md.
 //!
-//! The leader always sends complete orders, and the node answers with complete reports. Each order
-//! has one worker, which compares the order with the disk and does whatever is missing.
+//! The leader always sends complete orders (the desired state of each volume), and the node replies
+//! with complete reports. Each order has one worker, which reconciles the disk with the order.
 //!
 //! # Modules
 //!
@@ -12,15 +12,17 @@
 //! * `moving` moves a volume's files to another node.
 //! * `copies` keeps standby copies by sending snapshots of btrfs. Its streams can also carry a
 //!   move. `images` keeps the btrfs image of a volume large enough.
-//! * `backup` makes backups with the program restic (`restic`). `round` backs up the volumes of a
+//! * `backup` creates backups by running restic (`restic`). `round` backs up the volumes of a
 //!   consistency group together. `review` compares the repository with the cluster's backup
-//!   catalog, and says whether any backup may be removed. `retention` then chooses them, with the
-//!   help of `counts`. `backup_note` is what the volume's own disk remembers of its backups.
-//!   `promise` protects backups whose original retention period has not expired.
-//! * `settling` tells the leader whether tasks take connections, which a first backup waits for.
+//!   catalog, and decides whether any backup may be removed. `retention` then chooses the backups
+//!   to remove, with the help of `counts`. `backup_note` is the record of a volume's backups that
+//!   is kept on its own disk. `promise` protects backups whose original retention period has not
+//!   expired.
+//! * `settling` tells the leader whether a volume's tasks accept connections yet. The volume's
+//!   first backup waits for that.
 //! * `restore` reads the backups that the leader has chosen. `restore_test` tests a backup by
-//!   restoring it to spare volumes and running the user's command on them, in a container that is
-//!   made like a task's.
+//!   restoring it to temporary volumes and running the user's command on them, in a container that
+//!   is configured like a task's.
 //!
 //! # What it never does
 //!

@@ -1,15 +1,15 @@
 //! Moves a volume's files from its primary node to the target, or into another layout on the same
 //! node.
 //!
-//! The primary node copies the data in passes while the tasks run, and makes a last pass after they
-//! have stopped. Each pass has its own stream and sends only differences, so a break costs no more
-//! than a comparison. The primary node keeps offering until its order ends, so neither side has to
-//! remember anything.
+//! The primary node copies the data in passes while the tasks run, and makes a final pass after
+//! they have stopped. Each pass has its own stream and sends only differences, so an interruption
+//! costs no more than a new comparison. The primary node keeps offering passes until its order
+//! ends, so neither side has to keep any state.
 //!
-//! Between two volumes on btrfs a pass sends a snapshot ([`crate::copies::moves`]). Otherwise it
-//! compares the files, which reads all of each file that has changed. A move that can't go on with
-//! snapshots starts again with files, unless the tasks may be stopping already: then it fails,
-//! because they would wait for all of the data.
+//! Between two volumes on btrfs, a pass sends a snapshot ([`crate::copies::moves`]). Otherwise it
+//! compares the files, which reads each changed file in full. A move that can't continue with
+//! snapshots restarts with files. However, if the tasks may already be stopping, the move fails
+//! instead, because they would be down until all of the data was copied.
 
 use crate::context::{Context, REASON_CHARS_MAX};
 use crate::copies::moves::{self, Outgoing};
@@ -36,36 +36,38 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-/// The tasks are stopped after this many passes, even if they write faster than the files travel.
+/// The maximum number of passes before the tasks are stopped, even if they write faster than the
+/// files are copied.
 const EARLY_PASSES_MAX: u32 = 8;
 
-/// After a pass with a snapshot that was this short, another one would gain nothing.
+/// If a snapshot pass takes no longer than this, another early pass would gain nothing.
 const SETTLED_PASS: Duration = Duration::from_millis(200);
 
 /// The time between two offers while the primary node waits for the leader.
 const OFFER_PERIOD: Duration = Duration::from_secs(2);
 
-/// An operation fails after this many passes in a row that met trouble with the files.
+/// An operation fails after this many consecutive passes with file errors.
 const FAILURES_MAX: u32 = 3;
 
-/// How long stopped tasks wait for a target that can't be reached, before they get their old data
-/// back.
+/// How long a move waits for an unreachable target once the tasks are stopped. After that, the
+/// tasks get their old data back.
 const STUCK_MAX: Duration = Duration::from_secs(10);
 
-/// How long a move waits for an unreachable target while the tasks still run, as when a firewall
-/// keeps the two nodes apart.
+/// How long a move waits for an unreachable target while the tasks are still running, for example
+/// when a firewall blocks traffic between the two nodes.
 const UNREACHABLE_MAX: Duration = Duration::from_secs(120);
 
-/// How long the target's order may lag behind the primary node's before it refuses the last pass.
+/// How long the target waits for its own order to catch up with the primary node's, before it
+/// refuses the last pass.
 const ORDER_LAG_MAX: Duration = Duration::from_secs(5);
 
-/// A move leaves this part of the target's disk to the tasks there, but no more than
-/// [`RESERVE_BYTES_MAX`].
+/// A move leaves `1 / RESERVE_DIVISOR` of the target's disk free for the tasks on that node, but no
+/// more than [`RESERVE_BYTES_MAX`].
 const RESERVE_DIVISOR: u64 = 50;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 
-/// What the primary node wants to do on a stream. The answer is a `Result<bool, ReportedError>`:
-/// whether a pass follows.
+/// The primary node's request at the start of a stream. The response is a
+/// `Result<bool, ReportedError>` that says whether a pass follows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Offer {
     Early,
@@ -88,14 +90,15 @@ impl Offer {
     }
 }
 
-/// The operation that takes the primary node's data, and its target.
+/// Returns the operation that copies the primary node's data, and its target node.
 fn wanted(order: &VolumeOrder) -> Option<(OperationId, NodeId)> {
     let operation = order.volume.status.operation.as_ref()?;
     (operation.source == DataSource::Holder && operation.step != Step::Activating)
         .then_some((operation.id, operation.target))
 }
 
-/// The primary node's side of all moves of this epoch. It keeps no snapshots between them.
+/// Runs the primary node's side of all moves in this epoch. No snapshots are kept from one move to
+/// the next.
 pub(crate) async fn follow(context: &Context, local: &LocalVolume) {
     let outgoing = (local.layout == Layout::Btrfs).then(|| Outgoing::new(local.home.clone()));
     let outgoing = outgoing.as_ref();
@@ -166,7 +169,7 @@ pub(crate) async fn receive(
     }
 }
 
-/// What one pass leaves for the next, so that it need not read unchanged files.
+/// State carried over from one pass to the next, so that unchanged files need not be read again.
 struct Memory<T>(Arc<Mutex<Option<T>>>);
 
 impl<T> Memory<T> {
@@ -203,8 +206,8 @@ impl Attempts {
             return true;
         };
         self.failures += u32::from(err.is_lasting());
-        // A task that changes its files under a pass can cause errors that the next pass does not
-        // meet.
+        // A task that changes its files during a pass can cause transient errors that do not recur
+        // in the next pass.
         let is_hopeless = match &err {
             VolumeError::Disk { err, .. } => {
                 matches!(err.kind(), ErrorKind::StorageFull | ErrorKind::Unsupported)
@@ -239,12 +242,12 @@ struct Sending<'a> {
 }
 
 impl Sending<'_> {
-    /// Makes the pass that the order needs now.
+    /// Runs the pass that the order currently requires.
     async fn step(&mut self) -> Result<()> {
         let context = self.context;
         let data = self.source().await?;
         context.refuse_other_containers()?;
-        // A pass that began while the tasks stop would only delay the last one.
+        // A pass that started while the tasks are stopping would only delay the final pass.
         context.until(|order| step(order) != Some(Step::Stopping)).await;
         if is_finishing(&context.order.borrow()) {
             self.vacate().await?;
@@ -257,8 +260,8 @@ impl Sending<'_> {
         if self.is_settled || gains_little || self.passes >= EARLY_PASSES_MAX {
             self.is_settled = true;
             self.offer_settled().await?;
-            // The tasks may stop much later, if they wait for another volume. So this waits only
-            // for `OFFER_PERIOD`, and further early passes keep the last one small.
+            // The tasks may stop much later, if they are waiting for another volume. So this waits
+            // only for `OFFER_PERIOD`, and further early passes keep the final pass small.
             drop(tokio::time::timeout(OFFER_PERIOD, context.until(is_finishing)).await);
         }
         Ok(())
@@ -283,7 +286,7 @@ impl Sending<'_> {
         Ok(self.previous.replace(summary).is_some_and(|previous| summary.is_settled(&previous)))
     }
 
-    /// Starts again with files, if no task has to wait for that.
+    /// Restarts the move with files instead of snapshots, unless tasks would have to wait for that.
     fn fall_back(&mut self, has_begun: bool, err: &VolumeError) -> Result<()> {
         let why = chain(err);
         let may_be_stopping =
@@ -300,8 +303,8 @@ impl Sending<'_> {
         Ok(())
     }
 
-    /// The next pass carries what was written during this one, so the passes are settled once they
-    /// stop getting shorter.
+    /// Each pass transfers what was written during the previous pass, so the move has converged
+    /// once the passes stop getting shorter.
     async fn send_snapshot(&mut self, outgoing: &Outgoing, pass: Pass) -> Result<bool> {
         let began = Instant::now();
         let offer = if pass == Pass::Last { Offer::LastSnapshot } else { Offer::EarlySnapshot };
@@ -358,7 +361,7 @@ impl Sending<'_> {
         }
     }
 
-    /// Returns what the pass did, if there was one.
+    /// Returns the summary of the pass, or `None` if no pass was run.
     async fn send_files(&self, pass: Pass, data: PathBuf) -> Result<Option<Summary>> {
         let context = self.context;
         let operation = self.operation;
@@ -390,7 +393,8 @@ impl Sending<'_> {
     }
 }
 
-/// `refusal` is why a snapshot could not be received, after which the target takes only files.
+/// `refusal` is the error from an earlier failure to receive a snapshot. Once it is set, the target
+/// accepts only files.
 async fn serve(
     context: &Context,
     operation: OperationId,
@@ -460,7 +464,7 @@ async fn serve_snapshot(
     Ok(stream.finish().await?)
 }
 
-/// Returns the staged volume for the pass that is offered, unless none is needed.
+/// Returns the staged volume for the offered pass, or `None` if no pass is needed.
 async fn accept(context: &Context, id: OperationId, offer: Offer) -> Result<Option<StagedVolume>> {
     context.refuse_other_containers()?;
     if offer.pass() == Pass::Last {

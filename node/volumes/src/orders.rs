@@ -11,7 +11,7 @@ use shoal_model::volume::{DataSource, Fate, Operation, Step};
 use shoal_model::{NodeId, OperationId, Volume};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the order demands of the containers on the volume.
+/// The restrictions that the order places on containers that use the volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guard {
     is_closed: bool,
@@ -20,7 +20,8 @@ pub struct Guard {
     /// The primary node must report whether all writers are fenced.
     pub fails_over: bool,
     pub has_one_writer: bool,
-    /// A move also closes the gate, so the gate is set again after each operation.
+    /// The current operation. A move also closes the volume's access gate, so the gate is set again
+    /// after each operation.
     operation: Option<OperationId>,
 }
 
@@ -80,8 +81,8 @@ pub fn expects(order: &VolumeOrder, own: NodeId, method: Method) -> bool {
     }
 }
 
-/// Whether the standby copy of the node `own` is old data that has not been turned into a retained
-/// volume yet.
+/// Whether the standby copy on the node `own` contains old data that has not been converted to a
+/// retained volume yet.
 pub fn must_set_copy_aside(volume: &Volume, own: NodeId) -> bool {
     let mut own = volume.status.former.iter().filter(|former| former.node_id == own);
     own.any(|former| former.copy_snapshot.is_some() && former.retained_as.is_none())
@@ -92,16 +93,18 @@ pub(crate) fn copy_staging(volume: &Volume) -> OperationId {
     OperationId::from_bits(volume.id.bits())
 }
 
-/// The serial of the primary node's next transfer to a standby. The primary node's disk has `noted`
-/// the last one, and the standby's copy is from the transfer `received`. `None`: that copy is newer
-/// than the primary node's data, and must stay.
+/// Returns the serial for the primary node's next transfer to a standby. `noted` is the last
+/// transfer recorded on the primary node's disk, and `received` is the transfer that the standby's
+/// copy came from. Returns `None` if that copy is newer than the primary node's data, and so must
+/// not be overwritten.
 pub fn next_serial(epoch: u64, noted: Option<Serial>, received: Option<Serial>) -> Option<Serial> {
     let last = noted.max(Some(Serial { epoch, number: 0 }));
     last.filter(|_| received <= last).map(Serial::next)
 }
 
-/// The standby with the newest of the copies that, by the record, are newer than the primary node's
-/// data. `noted` has the last transfer to each standby that the primary node's disk knows of.
+/// Returns the standby with the newest copy, among those whose copy is newer than the primary
+/// node's data according to the cluster's record. `noted` contains the last transfer to each
+/// standby, as recorded on the primary node's disk.
 pub fn newer_copy(volume: &Volume, noted: &BTreeMap<NodeId, Serial>) -> Option<NodeId> {
     let newer = volume.status.copies.iter().filter(|copy| {
         next_serial(volume.epoch, noted.get(&copy.node_id).copied(), copy.serial).is_none()
@@ -109,8 +112,8 @@ pub fn newer_copy(volume: &Volume, noted: &BTreeMap<NodeId, Serial>) -> Option<N
     newer.map(|copy| copy.node_id).max_by_key(|id| volume.copy_rank(*id))
 }
 
-/// Whether the primary node's local volume of that name, whose generation marker is `found`, is the
-/// data of the present epoch.
+/// Whether the primary node's local volume of the same name contains the data of the current epoch.
+/// `found` is that local volume's generation marker.
 pub fn is_present_data(volume: &Volume, found: Option<GenerationMarker>) -> bool {
     match found.filter(|found| found.volume_id == volume.id) {
         // The generation marker can have a later epoch than the order, if the cluster was restored
@@ -119,9 +122,9 @@ pub fn is_present_data(volume: &Volume, found: Option<GenerationMarker>) -> bool
             found.epoch == volume.epoch || (found.epoch > volume.epoch && !is_activating(volume))
         }
         // Data without a generation marker is accepted in the first epoch, where it is whatever the
-        // first task found, and in a later one if it may have been restored manually. It is never
-        // accepted while standby copies exist, because a volume that somebody has recreated would
-        // overwrite them.
+        // first task found on the node. In a later epoch, it is accepted if it may have been
+        // restored manually. It is never accepted while standby copies exist, because a volume that
+        // somebody has recreated would overwrite those copies.
         None => {
             let is_settled = volume.status.operation.is_none() && !volume.status.awaits_data;
             (volume.epoch == 1 || is_settled) && volume.whole_copies().next().is_none()
@@ -129,15 +132,16 @@ pub fn is_present_data(volume: &Volume, found: Option<GenerationMarker>) -> bool
     }
 }
 
-/// Whether the local volume of that name, whose generation marker is `found`, is this former data
-/// and not a new volume of the user's.
+/// Whether the local volume of the same name contains this former data, rather than being a new
+/// volume that the user has created. `found` is that local volume's generation marker.
 pub fn is_former_data(
     volume: &Volume,
     former: &FormerData,
     found: Option<GenerationMarker>,
 ) -> bool {
-    // Data of the first epoch has no generation marker if its node died before its first order.
-    // Matching unmarked data is only a guess, so it is allowed only for data that is kept.
+    // Data of the first epoch has no generation marker if its node died before receiving its first
+    // order. Matching unmarked data is only a guess, so it is allowed only for data that will be
+    // kept.
     let may_lack_marker = former.epoch == 1
         && former.fate == Fate::Keep
         && former.retained_as.is_none()
@@ -146,8 +150,8 @@ pub fn is_former_data(
     found.map_or(may_lack_marker, |found| found == marker)
 }
 
-/// Whether the node `own` must keep what it has staged for `operation`. `sealed` is the generation
-/// marker of that data, if it is whole.
+/// Whether the node `own` must keep the data that it has staged for `operation`. `sealed` is the
+/// generation marker of that data, if the data is complete.
 pub fn needs_staged(
     volume: &Volume,
     own: NodeId,
@@ -161,7 +165,8 @@ pub fn needs_staged(
         || volume.status.former.iter().any(|former| former.node_id == own && is_of(former.epoch))
 }
 
-/// The names of the local volumes whose gates the orders decide. All others are open.
+/// Returns the names of the local volumes whose access gates are controlled by the orders. All
+/// other volumes are open.
 pub fn guarded_names(orders: &[VolumeOrder], own: NodeId) -> BTreeSet<String> {
     let is_due = |former: &FormerData| former.node_id == own && former.retained_as.is_none();
     let volumes = orders.iter().map(|order| &order.volume);

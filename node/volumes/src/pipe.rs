@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-/// A stream for a thread that may block.
+/// A blocking wrapper around a stream, for use on a thread that may block.
 pub(crate) struct Pipe {
     read: ReadHalf,
     write: WriteHalf,

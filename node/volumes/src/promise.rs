@@ -4,9 +4,9 @@
 //! A retention policy counts backups, so a deployer could shorten that period in two ways: by
 //! lowering the counts, or by creating more backups. To prevent the first, each backup is also
 //! evaluated under its volume's earlier settings. To prevent the second, a later backup is counted
-//! only if the schedule of those settings called for one, or if an admin asked for it. Once
-//! settings have ended, the times of their schedule stand for the backups that they would have
-//! made.
+//! only if the schedule in those settings called for it, or if an admin requested it. After
+//! settings have been replaced, a backup is assumed to exist at each time that their schedule would
+//! have created one.
 
 use shoal_model::primitives::schedule::Schedule;
 use shoal_model::volume::policy::{KEEP_ALL_FOR_DEFAULT, RetentionTerms};
@@ -20,7 +20,8 @@ pub(crate) const ADMIN: &str = "admin";
 /// Retention settings also cover the backups made up to this long after they were replaced, because
 /// the leader's clock dates the change and a node's clock dates the backups.
 const OVERLAP: Duration = Duration::from_secs(5 * 60);
-/// The most later backups that are looked at for one count. If they are not enough, a backup stays.
+/// The maximum number of later backups that are examined for one retention count. If they don't
+/// settle the decision, the backup is kept.
 const STEPS_MAX: usize = 100_000;
 const HOUR_SECONDS: i64 = 3_600;
 const DAY_SECONDS: i64 = 24 * HOUR_SECONDS;
@@ -44,7 +45,8 @@ pub(crate) struct Made {
     pub(crate) is_by_admin: bool,
 }
 
-/// The backups that count against earlier ones under some terms.
+/// The later backups that use up the retention counts of earlier backups, under one set of
+/// retention settings.
 struct Successors<'a> {
     /// All backups of the volume, the oldest first.
     made: &'a [Made],
@@ -54,11 +56,12 @@ struct Successors<'a> {
 }
 
 impl Promises {
-    /// The promises that the volume's pending backup must honour when it removes old backups.
+    /// Returns the retention guarantees that the volume's pending backup must respect when it
+    /// removes old backups.
     pub(crate) fn of(volume: &Volume) -> Self {
         let request = volume.status.backups.wanted_by_admin();
-        // Promises protect against deployers. A volume outside of a stack needs none, because only
-        // admins can reach it.
+        // These guarantees protect backups against deployers. A volume outside a stack needs none,
+        // because only admins can access it.
         if volume.stack().is_none() || request.is_some_and(|request| request.applies_to_earlier) {
             return Self::default();
         }
@@ -72,8 +75,8 @@ impl Promises {
         self.terms_since(at).next()?.schedule.as_ref()
     }
 
-    /// Whether the backup from `at` must stay. `made` has all backups of the volume, the oldest
-    /// first. Without a schedule of its own, a volume is backed up on its `group_schedule`.
+    /// Whether the backup made at `at` must be kept. `made` lists all backups of the volume, oldest
+    /// first. A volume without a schedule of its own is backed up on its `group_schedule`.
     pub(crate) fn hold(
         &self,
         at: Timestamp,
@@ -112,8 +115,9 @@ impl Successors<'_> {
         later.take(STEPS_MAX.min(count as usize)).count() < count as usize
     }
 
-    /// Whether the backup from `at` is the last of its period, and fewer than `count` later periods
-    /// have one. The times of a period look alike in `pattern`, and it consists of whole steps.
+    /// Whether the backup made at `at` is the last in its period, and fewer than `count` later
+    /// periods contain a backup. Two times are in the same period if they format identically with
+    /// `pattern`. A period is a whole number of steps of `step_seconds`.
     fn leave_in_period(
         &self,
         (count, pattern, step_seconds): (u32, &'static str, i64),
@@ -138,8 +142,8 @@ impl Successors<'_> {
         new_periods.nth(count as usize - 1).is_none()
     }
 
-    /// The time of the first backup after `time` that counts against earlier ones, whether it was
-    /// made or is assumed from the schedule.
+    /// Returns the time of the first backup after `time` that counts towards the retention limits.
+    /// The backup may be real, or assumed from the schedule.
     fn after(&self, time: Timestamp) -> Option<Timestamp> {
         let scheduled_after = |time| self.schedule?.next_after(time);
         let due = scheduled_after(time);

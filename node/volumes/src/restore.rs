@@ -1,5 +1,5 @@
-//! Reads backups of volumes: their list, a whole one for a restore, or one file. The leader says
-//! which.
+//! Reads volume backups: lists them, reads a whole backup for a restore, or reads a single file.
+//! The leader chooses what is read.
 
 use crate::backup::{ID, NAME, TAG, open};
 use crate::context::Context;
@@ -20,11 +20,10 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
-/// The upper limit of the disk space that a restore must leave free, which is otherwise a fortieth
-/// of the disk.
+/// A restore must leave a fortieth of the disk free, but never more than this many bytes.
 const RESERVE_BYTES_MAX: u64 = 5 << 30;
 const SPACE_WATCH_PERIOD: Duration = Duration::from_millis(100);
-/// The most backups in a list, which travels in one frame.
+/// The maximum number of backups in a listing, which is sent in one frame.
 const LISTED_MAX: usize = 20_000;
 /// The time limit for listing backups. It ends before the caller's deadline, so that a large
 /// repository is not mistaken for one that does not answer.
@@ -53,7 +52,7 @@ pub(crate) async fn stage(
     }
 }
 
-/// The size of a file system, and what is left of it.
+/// The total size and the free space of a file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Space {
     pub(crate) free_bytes: u64,
@@ -154,7 +153,7 @@ async fn list(query: BackupQuery) -> Result<Vec<ListedBackup>> {
     Ok(snapshots.into_iter().filter_map(listed).collect())
 }
 
-/// What a repository has in place of the one backup that was asked for.
+/// Why no single backup matches the request, with what the repository contains instead.
 #[derive(Debug, thiserror::Error)]
 enum ChoiceError {
     #[error("no such backup of volume `{name}`: see `shoal volume backups`")]
@@ -163,7 +162,8 @@ enum ChoiceError {
     Several { name: String },
 }
 
-/// The newest of the snapshots that fit, or what the repository has instead.
+/// Returns the newest matching snapshot, or an error that describes what the repository contains
+/// instead.
 fn choose<'a>(
     snapshots: &'a [Snapshot],
     choice: &BackupChoice,

@@ -16,8 +16,8 @@ use shoal_model::volume::status::Backups;
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
-/// The key of the tag with the id of the backup, on snapshots that were captured together with all
-/// others that have the same tag.
+/// The key of the tag that marks snapshots as captured together. Its value is the backup's id, and
+/// all snapshots with the same value were captured at the same instant.
 pub(crate) const INSTANT: &str = "instant";
 /// The key of the tags with the names of the other volumes of the group.
 pub(crate) const WITH: &str = "with";
@@ -30,14 +30,14 @@ pub(crate) struct Series<'a> {
     pub(crate) promises: Promises,
     /// What was known before the newest backup.
     pub(crate) earlier: &'a Backups,
-    /// The ids, or prefixes of the ids, of snapshots that stay in any case.
+    /// The ids, or id prefixes, of snapshots that are never removed.
     pub(crate) spared: Vec<String>,
-    /// Whether the volume is read without a freeze, so that its backups share no instant with the
-    /// rest of its group.
+    /// Whether the volume is read without a freeze, so that its backups are not captured at the
+    /// same instant as the rest of its group.
     pub(crate) is_live: bool,
 }
 
-/// What is to be done in a repository.
+/// The removal work to carry out in a repository.
 #[derive(Default)]
 pub(crate) struct Removal {
     snapshots: Vec<String>,
@@ -59,20 +59,21 @@ struct History<'a> {
 struct Entry {
     id: String,
     at: Timestamp,
-    /// The instant that it shares with other volumes.
+    /// Identifies the instant at which this snapshot was captured together with other volumes.
     instant: Option<String>,
     is_by_admin: bool,
 }
 
-/// Decides for each series of a group. `leader_time` is a recent time by another clock than this
-/// node's.
+/// Chooses the snapshots to remove from each series of a group. `leader_time` is a recent time from
+/// a clock other than this node's.
 pub(crate) fn choose(
     group: &[Series<'_>],
     is_whole_group: bool,
     leader_time: Timestamp,
 ) -> Vec<Removal> {
     let obstacles: Vec<_> = group.iter().map(|series| series.review.obstacle()).collect();
-    // The volumes of a group are restored together, so what stops one of them stops all.
+    // The volumes of a group are restored together, so an obstacle to removing one volume's backups
+    // applies to all of them.
     if obstacles.iter().any(Option::is_some) {
         return obstacles.into_iter().map(put_off).collect();
     }
@@ -94,14 +95,14 @@ pub(crate) fn choose(
     removals
 }
 
-/// Removes nothing, and says why.
+/// Returns a `Removal` that removes nothing, and reports the reason.
 fn put_off(obstacle: Option<Obstacle>) -> Removal {
     let warning = obstacle.map(|why| format!("old backups are not removed: {why}"));
     Removal { warnings: Vec::from_iter(warning), ..Removal::default() }
 }
 
 impl Removal {
-    /// Adds another removal from the same repository.
+    /// Merges in another removal from the same repository.
     pub(crate) fn add(&mut self, other: Self) {
         self.snapshots.extend(other.snapshots);
         self.prunes |= other.prunes;
@@ -136,8 +137,8 @@ impl Series<'_> {
         }
     }
 
-    /// Pruning reads all trees and locks all writers out, so it is done once a day, and again after
-    /// trouble.
+    /// Pruning reads all trees and blocks all writers, so it runs once a day, and again after a
+    /// failure.
     fn is_pruning_due(&self, now: Timestamp) -> bool {
         let Some(last) = &self.earlier.last_success else { return false };
         let had_trouble = last.made.warning.is_some() && self.earlier.shrinkage.is_none();
@@ -146,8 +147,9 @@ impl Series<'_> {
 }
 
 impl History<'_> {
-    /// The entries that the promised retention still protects. A volume without a schedule uses
-    /// that of the member of `group` that was backed up at the same time.
+    /// Returns the entries that are still protected by the retention in force when they were
+    /// created. A volume without a schedule uses the schedule of the `group` member that was backed
+    /// up at the same time.
     fn promised(&self, group: &[Self], now: Timestamp, recently: Timestamp) -> Vec<&Entry> {
         let real = self.entries.iter().filter(|entry| !entry.is_from_future(now));
         let made: Vec<_> =
@@ -169,11 +171,12 @@ impl Entry {
     }
 }
 
-/// The ids of the snapshots to remove, for each history. Ages count up to `recently`.
+/// Returns the ids of the snapshots to remove, for each history. Ages are measured relative to
+/// `recently`.
 ///
-/// An instant stays in all volumes if one of them keeps it. The counts are also applied to the
-/// whole instants alone, so that backups which have worked for only some volumes don't push those
-/// out.
+/// If one volume keeps its snapshot of an instant, all volumes keep theirs. The retention counts
+/// are also applied separately to the instants at which every volume was backed up, so that partly
+/// failed backups don't displace the complete ones.
 fn unkept(
     group: &[History<'_>],
     is_whole_group: bool,

@@ -1,9 +1,9 @@
 //! Backs the volumes of a group up at the same instant.
 //!
-//! The worker of each volume opens its own repository and uploads its own files. What the volumes
-//! must do together is done by a *round*, a task that lives as long as any of their backups: it
-//! runs the first commands, takes all files under one freeze, and removes old backups at the end.
-//! It waits only briefly for a volume whose repository hangs.
+//! Each volume's worker opens its own repository and uploads its own files. The steps that the
+//! volumes must take together are run by a *round*, an async task that lives as long as any of
+//! their backups. The round runs the `before` commands, captures all files under one freeze, and
+//! removes old backups at the end. It waits only briefly for a volume whose repository hangs.
 
 use crate::capture::{self, Capture};
 use crate::commands::{Commands, Turn};
@@ -30,8 +30,8 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-/// How long the volumes whose repositories are ready wait for another. That one is then backed up
-/// separately.
+/// How long volumes whose repositories are ready wait for the rest of the group. A volume that is
+/// late is backed up separately.
 const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(30);
 /// How long the report of a finished backup waits for the other uploads, and so for the removal of
 /// old backups.
@@ -62,7 +62,8 @@ pub(crate) struct Member {
     pub(crate) review: Review,
     pub(crate) scratch: PathBuf,
     pub(crate) commands_turn: Turn,
-    /// An attempt that was cut short has left a snapshot with this backup's id, of another instant.
+    /// Whether an interrupted attempt has left a snapshot with this backup's id, captured at a
+    /// different instant.
     pub(crate) is_repeated: bool,
 }
 
@@ -77,7 +78,7 @@ pub(crate) struct Taken {
     pub(crate) receipt: Receipt,
 }
 
-/// Tells a round how an upload has ended.
+/// Reports the result of an upload to the round.
 pub(crate) struct Receipt(oneshot::Sender<Upload>);
 
 struct Round {
@@ -106,8 +107,7 @@ impl Rounds {
         Self { engine, running: Arc::default() }
     }
 
-    /// Takes the volume's seat in the round of the backup `id`, which begins with the first such
-    /// call.
+    /// Adds the volume to the round for the backup `id`. The first such call starts the round.
     pub(crate) fn join(&self, id: OperationId, volume: &Volume, others: &[GroupMember]) -> Seat {
         let backed_up = others.iter().filter(|other| other.has_backups);
         let group: Vec<_> =
@@ -182,7 +182,7 @@ impl Round {
     }
 }
 
-/// The volumes whose repositories are ready in time, by their names.
+/// Returns the volumes whose repositories become ready in time, sorted by name.
 async fn gather(mut arrivals: FuturesUnordered<oneshot::Receiver<Arrival>>) -> Vec<Arrival> {
     let mut arrived = Vec::new();
     loop {
@@ -280,8 +280,8 @@ async fn remove_old(ended: Vec<(Member, Upload)>, is_whole_group: bool) {
         leader_time = leader_time.max(earlier.handled_until);
     }
     let removals = retention::choose(&all, is_whole_group, leader_time);
-    // A removal locks its repository, so the removals are merged into one for each repository.
-    // Those of different repositories don't wait for each other.
+    // A removal locks its repository, so the removals are merged into one per repository. Removals
+    // in different repositories don't wait for each other.
     let mut repositories: Vec<(&Restic, retention::Removal, Vec<_>)> = Vec::new();
     for ((series, removal), reply) in all.iter().zip(removals).zip(replies) {
         let location = series.restic.location();

@@ -1,4 +1,5 @@
-//! Tells the leader whether a volume's tasks take connections yet, while its first backup waits.
+//! Tells the leader whether a volume's tasks accept connections yet, while the volume's first
+//! backup is waiting for that.
 
 use crate::context::Context;
 use shoal_engine::VolumeRun;
@@ -7,12 +8,12 @@ use shoal_model::volume::feed::{Listening, VolumeOrder};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// Bounds of the pause between two looks. It is a tenth of the time for which the same containers
-/// have run.
+/// The bounds of the polling interval. The interval is a tenth of the time for which the same
+/// containers have been running.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Runs for as long as the node holds the volume.
+/// Runs for as long as this node is the volume's primary node.
 pub(crate) async fn watch(context: &Context) {
     let name = context.volume().name;
     let mut order = context.order.clone();

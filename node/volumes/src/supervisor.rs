@@ -1,4 +1,4 @@
-//! Keeps one worker for each order, and hands them the streams of other nodes.
+//! Runs one worker for each volume order, and routes streams from other nodes to the workers.
 
 use crate::commands::Turn;
 use crate::context::{Context, Hello, Noted, Reports};
@@ -26,10 +26,10 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
-/// Streams of one kind that may wait for a worker.
+/// The maximum number of streams of one kind that may be queued for a worker.
 const STREAMS_WAITING_MAX: usize = 2;
 
-/// Looks after the cluster's volumes on this node. Clones are the same supervisor.
+/// Manages the cluster's volumes on this node. Clones refer to the same supervisor.
 #[derive(Clone)]
 pub struct VolumeSupervisor {
     engine: EngineHandle,
@@ -47,7 +47,7 @@ pub struct Link {
     pub calls: Arc<dyn Connector>,
     /// Reaches the bulk ports of other nodes.
     pub peers: Arc<dyn Connector>,
-    /// Where the workers run, so that a transfer never delays a heartbeat.
+    /// The runtime on which the workers run, so that a transfer never delays a heartbeat.
     pub transfers: Handle,
 }
 
@@ -66,7 +66,7 @@ struct Worker {
 }
 
 impl VolumeSupervisor {
-    /// A supervisor that only removes leftovers before [`Self::run`].
+    /// Creates a supervisor. Until [`Self::run`] is called, it only removes leftovers.
     ///
     /// `runtime` makes the containers of restore tests, and fetches images for standby copies. It
     /// must not share its directory of secrets with that of the agent.
@@ -83,7 +83,8 @@ impl VolumeSupervisor {
         }
     }
 
-    /// Follows the leader's orders, until dropped. All data stays as it is then.
+    /// Carries out the leader's orders until the future is dropped. Dropping it leaves all data
+    /// unchanged.
     pub fn run(&self, link: Link) -> BoxFuture<'static, ()> {
         let supervisor = self.clone();
         Box::pin(async move {
@@ -203,8 +204,9 @@ impl Crew {
         }
     }
 
-    /// Makes the data of removed records ordinary local volumes. Both orders must be from one
-    /// leader: another one may never have known the volume.
+    /// Converts volumes whose records were removed from the cluster into ordinary local volumes.
+    /// `before` and `after` must come from the same leader, because a different leader may never
+    /// have known the volume.
     async fn unstamp_forgotten(&self, before: &Received, after: &Received) {
         let known: BTreeSet<VolumeId> = after.volumes.iter().map(|order| order.volume.id).collect();
         for volume in held(before, self.node_id).filter(|volume| !known.contains(&volume.id)) {

@@ -1,5 +1,5 @@
-//! Removes staged data and standby copies that the orders don't need. It does nothing before there
-//! are orders.
+//! Removes staged data and standby copies that the orders don't need. It does nothing until the
+//! first orders have arrived.
 
 use crate::copies::Forgetter;
 use crate::error::Result;
@@ -14,7 +14,7 @@ pub(crate) struct Tidy {
     engine: EngineHandle,
     own: NodeId,
     orders: watch::Receiver<Orders>,
-    /// The forgetter, with the number of the leader's stream whose orders it has seen.
+    /// The `Forgetter`, paired with the number of the leader stream whose orders it has seen.
     forgetter: (u64, Forgetter),
 }
 
@@ -38,8 +38,8 @@ impl Tidy {
 
     async fn staged(&self) -> Result<()> {
         for staged in self.engine.volume_staged().await? {
-            // The orders are read after the list, so they are at least as new as those that
-            // anything was staged for.
+            // The orders are read after the data is listed, so they are at least as new as any
+            // order for which the listed data was staged.
             let Some(orders) = self.newest() else { break };
             let sealed = staged.marker.filter(|_| staged.is_sealed);
             let mut volumes = orders.volumes.iter().map(|order| &order.volume);

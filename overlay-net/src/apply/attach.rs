@@ -1,8 +1,8 @@
 //! The interfaces of a container.
 //!
-//! A container's address is a /32 (and a /128) without neighbours: everything it sends goes to its
-//! router, whose hardware address is fixed, and every host is that router. So there is no ARP and
-//! no neighbour discovery, neither inside nor outside.
+//! A container's address is a /32 (and a /128), so it has no neighbours and sends everything to its
+//! router. Every host acts as that router, with the same fixed hardware address. So neither ARP nor
+//! neighbour discovery is used, inside or outside the container.
 
 use super::error::ApplyError;
 use super::interface::InterfaceSpec;
@@ -61,8 +61,8 @@ async fn make_pair(
 ) -> Result<(), ApplyError> {
     let netlink = kernel.netlink();
     if let Some(index) = index_of(netlink, &spec.host_link).await? {
-        // A link of this name is left from the container's last run, and is deleted. Its namespace
-        // is gone, but the kernel is still cleaning up.
+        // An existing link with this name is left over from the container's last run, so it is
+        // deleted. Its namespace is gone, but the kernel is still cleaning up.
         delete(netlink, &spec.host_link, index).await?;
     }
     // The inner end is created in the container's namespace under its final name, which saves a
@@ -151,8 +151,8 @@ pub(super) async fn lead_out(
     Ok(())
 }
 
-/// The routes to the router, to the network through it, and the default route if this interface
-/// carries it.
+/// Returns the container's routes: to the router, to the network via the router, and the default
+/// route if this interface carries it.
 fn routes_inside(spec: &InterfaceSpec, gateway: IpAddr, net: IpNet) -> Vec<Route> {
     const MAIN: u32 = 254;
     let device = spec.name.clone();

@@ -74,8 +74,8 @@ impl Kernel {
         &self.netlink
     }
 
-    /// Brings links, addresses, routes, neighbours and rules in line with the plan, and returns the
-    /// number of changes. Items for a device that does not exist yet wait for the next call.
+    /// Reconciles links, addresses, routes, neighbours and rules with the plan, and returns the
+    /// number of changes. Items for a device that does not exist yet are deferred to the next call.
     pub(super) async fn apply(&self, plan: &Plan) -> Result<usize, ApplyError> {
         if plan.mesh.is_some() || !plan.host_links.is_empty() {
             settings::prepare_host(plan.ipv6)?;
@@ -96,7 +96,7 @@ impl Kernel {
         self.stamp(names, &self.devices(&names.prefix).await?).await.map(drop)
     }
 
-    /// Gives group and alias to the links that lack them.
+    /// Sets the link group and the alias on links that lack them.
     async fn stamp(&self, names: &LinkNames, devices: &Devices) -> Result<usize, ApplyError> {
         let mut changes = 0;
         for (name, device) in &devices.by_name {
@@ -387,8 +387,8 @@ impl Kernel {
         Ok(difference.len())
     }
 
-    /// Syncs the routing rules. One rule lets packets without our marks skip the others, so that
-    /// they cost nothing.
+    /// Syncs the routing rules. One rule makes packets without our marks skip our other rules, so
+    /// that those rules add no cost for them.
     async fn rules(&self, plan: &Plan) -> Result<usize, ApplyError> {
         let mut now = BTreeMap::new();
         for (ipv6, version) in [(false, IpVersion::V4), (true, IpVersion::V6)] {
@@ -445,7 +445,7 @@ pub(super) async fn add_neighbour(
     Ok(added.map_err(link_error("add a neighbour of", &neighbour.device))?)
 }
 
-/// Adds a route of ours; harmless if it is there.
+/// Adds one of our routes. Does nothing if the route already exists.
 pub(super) async fn add_route(
     netlink: &Handle,
     route: &Route,
@@ -566,8 +566,8 @@ fn fdb_entry_of(message: &NeighbourMessage) -> Option<FdbEntry> {
     Some(FdbEntry { mac: mac?, node: node? })
 }
 
-/// A route with our origin. If its device is not ours, or we would not create it that way, it
-/// matches no wanted route.
+/// Parses a route that is marked with our origin. If its device is not ours, or we would not have
+/// created it that way, the result matches no desired route.
 fn route_of(message: &RouteMessage, devices: &Devices) -> Option<Route> {
     let unspecified = match message.header.address_family {
         AddressFamily::Inet => IpAddr::V4(Ipv4Addr::UNSPECIFIED),

@@ -3,9 +3,9 @@
 //! [`DataPlane`] owns the packet filter's table, the tunnel, and every route, neighbour and rule of
 //! the overlay on one host. Links, routes and similar objects are read from the kernel each time
 //! and compared as sets. For the packet filter, the last applied model is cached, and the whole
-//! table is replaced if the kernel may differ from it. Applying twice changes nothing. A change of
-//! services and tasks alone is applied without looking at the others. Only objects with our tag or
-//! our origin are ever removed.
+//! table is replaced if the kernel may differ from it. Applying a plan is idempotent. A change that
+//! affects only services and tasks is applied without examining the unchanged ones. Only objects
+//! with our tag or our origin are ever removed.
 
 mod attach;
 mod diff;
@@ -67,7 +67,7 @@ pub struct View {
     pub leased: bool,
     /// Published ports that another process on the host already uses.
     pub taken_ports: Arc<BTreeSet<HostPort>>,
-    /// The path MTU in bytes for each node whose path takes smaller packets than the mesh device.
+    /// The path MTU in bytes for each node whose path MTU is lower than the mesh device's MTU.
     pub narrow: Arc<BTreeMap<NodeId, u32>>,
 }
 
@@ -95,9 +95,9 @@ pub struct Report {
     pub link_changes: usize,
     /// Whether the packet filter changed.
     pub filter_changed: bool,
-    /// Tracked connections that were forgotten.
+    /// The number of conntrack entries that were deleted.
     pub connections_forgotten: usize,
-    /// Whether the whole conntrack table was read to find the connections to forget.
+    /// Whether the whole conntrack table was scanned to find the entries to delete.
     pub connections_walked: bool,
 }
 
@@ -108,7 +108,7 @@ impl Report {
     }
 }
 
-/// The overlay's part of one host's kernel. Cheap to clone.
+/// Manages the overlay network's kernel state on one host. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct DataPlane {
     options: Arc<DataPlaneOptions>,
@@ -131,8 +131,8 @@ struct InForce {
     ipv6: bool,
     /// The flow targets of the last plan, or `None` before the first one.
     flow_targets: Option<plan::FlowTargets>,
-    /// The counter of UDP flows before the last walk over the connections, if that walk found no
-    /// such flow.
+    /// The value of the UDP flow counter before the last conntrack scan, if that scan found no such
+    /// flow.
     idle_udp_count: Option<u64>,
     /// The destinations of the UDP flows that were not load-balanced, if the conntrack table was
     /// read since the last whole plan was applied.
@@ -140,13 +140,13 @@ struct InForce {
 }
 
 impl DataPlane {
-    /// Opens the data plane of the network namespace that the calling thread is in. Touches nothing
+    /// Opens the data plane of the calling thread's network namespace. Does not change the kernel
     /// yet.
     ///
     /// Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// When no netlink socket can be had.
+    /// Fails if no netlink socket can be opened.
     pub fn open(options: DataPlaneOptions) -> Result<Self, ApplyError> {
         let netlink = connect().map_err(|err| LocalNetError::Namespace {
             action: "open netlink in",
@@ -213,8 +213,8 @@ impl DataPlane {
         plan::peers(&self.input(view, &Attached::new()))
     }
 
-    /// Brings the kernel in line with the view. Failed steps are retried by the next call, and
-    /// don't stop the others.
+    /// Reconciles the kernel with the view. A failed step does not stop the other steps, and is
+    /// retried by the next call.
     ///
     /// # Errors
     /// The first failure.
@@ -225,8 +225,8 @@ impl DataPlane {
         let mut report = Report::default();
         (in_force.is_whole, in_force.ipv6) = (false, plan.ipv6);
         in_force.direct_udp = None;
-        // Routes first, then the rules that send traffic over them. No connection is forgotten
-        // before both are in force.
+        // Routes are applied first, then the filter rules that send traffic over them. No conntrack
+        // entry is deleted until both are in place.
         let linked = self.kernel.apply(&plan).await;
         let filtered = self.apply_filter(&mut in_force, &plan).await;
         report.filter_changed = filtered?;
@@ -235,7 +235,7 @@ impl DataPlane {
         let mut forget = plan.flow_targets.forgotten_since(in_force.flow_targets.as_ref());
         if !view.siblings.is_empty() {
             // Connections in a network that this node has left are kept, because they may belong to
-            // a sibling.
+            // a sibling (another node in the same network namespace).
             let networks = before.state.networks.values();
             for left in networks.filter(|network| !view.state.networks.contains_key(&network.id)) {
                 forget.spare(&left.subnets);
@@ -248,9 +248,9 @@ impl DataPlane {
         Ok(report)
     }
 
-    /// Like [`Self::apply`], at a cost that follows the services and tasks that differ from the
-    /// last view. Returns `None` if that is not enough: more has changed, or the kernel is not as
-    /// expected. The caller then applies all.
+    /// Like [`Self::apply`], but incremental: the cost is proportional to the services and tasks
+    /// that differ from the last view. Returns `None` if anything else has changed, or the kernel
+    /// is not in the expected state. The caller must then apply the whole view.
     ///
     /// # Errors
     /// Stale connections could not be deleted.
@@ -288,13 +288,14 @@ impl DataPlane {
         Ok(Some(report))
     }
 
-    /// Deletes stale conntrack entries. Walking all entries is costly on a busy node, so for a
-    /// backend that has only left the rotation the walk is skipped unless there are UDP flows.
+    /// Deletes stale conntrack entries. Scanning all entries is costly on a busy node. So if a
+    /// backend has only left the load-balancing rotation, the scan is skipped unless there are UDP
+    /// flows.
     ///
-    /// For a new virtual IP it is skipped unless the last walk saw a flow to that address.
-    /// None can have begun since: the address was in no lease, so it had no route, and the kernel
-    /// tracks no packet that it can't deliver. Routes change only with a whole plan, or with that
-    /// of a sibling.
+    /// For a new virtual IP, the scan is skipped unless the last scan saw a flow to that address.
+    /// No such flow can have started since then: the address was in no lease, so it had no route,
+    /// and the kernel does not track packets that it can't deliver. Routes change only when this
+    /// node or a sibling applies a whole plan.
     async fn forget(
         &self,
         in_force: &mut InForce,
@@ -373,8 +374,8 @@ impl DataPlane {
             firewall.as_ref().map_or(Ok(()), FirewallController::follow)?;
             let write = |model: &Model| nft::commit(&table, model.replace(FAMILY_INET, &table));
             let learnt = nft::listing::with_learnt(filter.clone(), FAMILY_INET, &table);
-            // The sticky maps that another version left behind may not fit this table, so after a
-            // failure it is written without their entries.
+            // Sticky maps left behind by another version may not fit this table, so after a failure
+            // the table is written again without their entries.
             learnt.and_then(|learnt| write(&learnt)).or_else(|err| {
                 write(&filter)?;
                 tracing::warn!(
@@ -394,11 +395,11 @@ impl DataPlane {
         spawn_blocking(commit).await?.map_err(ApplyError::Filter)
     }
 
-    /// Gives a container its interfaces: addresses, routes and neighbours inside; routes,
-    /// neighbours and the right to send outside.
+    /// Creates a container's interfaces. Inside the container, it sets up addresses, routes and
+    /// neighbours. On the host, it sets up routes and neighbours, and allows the container to send.
     ///
     /// # Errors
-    /// When the kernel refuses; nothing is left then.
+    /// Fails if the kernel rejects a change. Nothing is left behind in that case.
     pub async fn attach(
         &self,
         container: ContainerId,
@@ -421,11 +422,11 @@ impl DataPlane {
         Ok(())
     }
 
-    /// Makes a container that is attached have exactly these interfaces. Those that it has already
-    /// are not touched.
+    /// Updates an attached container so that it has exactly these interfaces. Interfaces that it
+    /// already has are not touched.
     ///
     /// # Errors
-    /// When the kernel refuses; no new interface is left then.
+    /// Fails if the kernel rejects a change. No new interface is left behind in that case.
     pub async fn change(
         &self,
         container: ContainerId,
@@ -461,8 +462,8 @@ impl DataPlane {
         Err(err)
     }
 
-    /// Lets the container send through the packet filter. This precedes its links, so no packet
-    /// counts as spoofed.
+    /// Allows the container's traffic in the packet filter. This is done before its links are
+    /// created, so that none of its packets counts as spoofed.
     async fn admit(
         &self,
         container: ContainerId,
@@ -488,7 +489,7 @@ impl DataPlane {
         self.commit_sets(model, next).await
     }
 
-    /// Takes a container's interfaces away; harmless if it has none.
+    /// Removes a container's interfaces. Does nothing if it has none.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -497,8 +498,8 @@ impl DataPlane {
         let Some(interfaces) = in_force.attached.remove(&container) else {
             return Ok(());
         };
-        // `is_whole` is cleared meanwhile, because after a failure below only applying a whole plan
-        // removes what is left.
+        // `is_whole` is cleared during the removal, because if a step below fails, only applying a
+        // whole plan removes the leftovers.
         let was_whole = std::mem::take(&mut in_force.is_whole);
         for interface in &interfaces {
             // The kernel removes a link's routes and neighbours with it.
@@ -519,7 +520,7 @@ impl DataPlane {
         Ok(())
     }
 
-    /// Changes the elements of some sets, and `model` with them.
+    /// Changes the elements of some nftables sets, and updates `model` to match.
     async fn commit_sets(
         &self,
         model: &mut Model,
@@ -575,7 +576,7 @@ impl DataPlane {
     /// mesh.
     ///
     /// # Errors
-    /// The first failure; the rest is removed all the same.
+    /// Returns the first failure. The remaining objects are still removed.
     pub async fn remove_everything(&self) -> Result<(), ApplyError> {
         let mut in_force = self.in_force.lock().await;
         *in_force = InForce::default();

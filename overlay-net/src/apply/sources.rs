@@ -7,9 +7,9 @@
 //! table inside the container, and rules send traffic from the interface's addresses to that table.
 //!
 //! The rules exempt traffic that the main table routes correctly, whether or not the sender has
-//! bound a source address: to an address's own network, and from the default route's interface to
-//! the internet. The kernel caches a path's MTU on the route for the sender's address. With two
-//! routes, some senders would never learn it.
+//! bound a source address: traffic to an address's own network, and traffic from the default
+//! route's interface to the internet. The reason is that the kernel caches a path's MTU on the
+//! route for the sender's address. With two routes, some senders would never learn the MTU.
 
 use super::error::ApplyError;
 use super::interface::InterfaceSpec;
@@ -26,7 +26,8 @@ use rtnetlink::{Handle, IpVersion};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// An interface's routing table has this number plus the interface's index.
+/// The base for routing table numbers: an interface's table number is this value plus the
+/// interface's index.
 const TABLES: u32 = 0x5310_0000;
 /// The main table.
 const MAIN: u32 = 254;

@@ -46,9 +46,10 @@ pub struct DnsCounters {
     pub malformed: u64,
 }
 
-/// Questions of one container that may wait for servers outside at a time.
+/// The maximum number of pending upstream queries for one container.
 const FORWARDS_PER_CONTAINER_MAX: usize = 100;
-/// Questions of all containers that may wait for servers outside at a time: each has a socket.
+/// The maximum number of pending upstream queries for all containers together. Each query uses a
+/// socket.
 const FORWARDS_MAX: usize = 2_000;
 
 /// State shared by all containers' resolvers.
@@ -85,12 +86,13 @@ pub(super) struct View {
     pub(super) sources: Sources,
     /// The container's own upstream servers. `None` means that the host's are used.
     pub(super) upstreams: Option<Upstreams>,
-    /// The host's resolvers for this container, if the daemon's settings name another `resolv.conf`
-    /// than the DNS server's.
+    /// The host's resolvers for this container, if the daemon's settings specify a different
+    /// `resolv.conf` than the DNS server uses.
     pub(super) host: Option<HostResolvers>,
 }
 
-/// The sources that request a resolver for a container. It has one as long as either does.
+/// The sources that request a resolver for a container. The container keeps its resolver as long as
+/// either source requests it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Sources {
     pub(super) cluster: Option<DnsContainer>,
@@ -131,7 +133,7 @@ impl Core {
         }
     }
 
-    /// Decides about a packet, and counts the decision.
+    /// Decides how to respond to a packet, and updates the counters.
     pub(super) fn reply_to(&self, served: &Served, packet: &[u8], transport: Transport) -> Reply {
         let view = served.view();
         let zone = self.zone.read();
@@ -154,8 +156,8 @@ impl Core {
         reply
     }
 
-    /// Forwards a query upstream. Returns `failure` if no server answers or too many queries are
-    /// pending. That bound also ends a loop of servers that ask each other.
+    /// Forwards a query upstream. Returns `failure` if no server responds or too many queries are
+    /// pending. The limit on pending queries also breaks forwarding loops between servers.
     pub(super) async fn ask_outside(
         &self,
         served: &Served,

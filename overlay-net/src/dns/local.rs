@@ -11,8 +11,8 @@ use std::path::PathBuf;
 pub struct LocalNames {
     /// The path at which the container's network namespace is pinned.
     pub netns: PathBuf,
-    /// Upstream servers, which are queried from the container's namespace. If empty, the host
-    /// queries its own.
+    /// Upstream servers, which are queried from the container's namespace. If empty, the host's
+    /// resolvers are queried from the host.
     pub nameservers: Vec<IpAddr>,
     /// The file that names the host's servers.
     pub host_resolv_conf: PathBuf,
@@ -20,7 +20,7 @@ pub struct LocalNames {
     pub places: Vec<LocalPlace>,
 }
 
-/// A container's place in one network.
+/// A container's membership in one network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalPlace {
     /// The network's unique name, and the domain of its names.
@@ -81,8 +81,8 @@ impl LocalZone {
         self.places.insert(id, names.places.clone());
     }
 
-    /// Resolves a link's alias, a name, or `NAME.NETWORK`. Each family comes from the first network
-    /// that has it.
+    /// Resolves a link's alias, a name, or `NAME.NETWORK`. For each address family, the result
+    /// comes from the first network that has addresses of that family.
     pub(super) fn addresses(&self, querier: &LocalNames, name: &str) -> Option<Vec<IpAddr>> {
         let mut found: Vec<IpAddr> = Vec::new();
         for place in &querier.places {

@@ -11,7 +11,7 @@ use super::zone::{Found, Zone};
 use rand::seq::SliceRandom;
 use shoal_model::NetworkId;
 
-/// Most addresses in one answer; more do not fit into 64 KiB.
+/// The maximum number of addresses in one response. More would not fit into 64 KiB.
 const ADDRESSES_MAX: usize = 2_000;
 
 /// The transport over which a query arrived.
@@ -155,13 +155,14 @@ pub(super) fn set_id(packet: &mut [u8], id: u16) {
 pub(super) enum Evaluated {
     /// Not a response to this query.
     Foreign,
-    /// The server can't or will not answer: another one may.
+    /// The server failed or refused the query. Another server may still answer it.
     Failed,
     /// A usable answer. If it is `truncated`, the rest must be fetched over TCP.
     Good { truncated: bool },
 }
 
-/// Whether `answer` is one to `question`. Both are bytes as they travelled.
+/// Classifies `answer`, including whether it is a response to `question` at all. Both are raw
+/// packets.
 pub(super) fn evaluate(question: &[u8], answer: &[u8]) -> Evaluated {
     let (Some(asked), Some(counts)) = (question_of(question), wire::counts(answer)) else {
         return Evaluated::Foreign;
@@ -181,7 +182,8 @@ pub(super) fn evaluate(question: &[u8], answer: &[u8]) -> Evaluated {
     }
 }
 
-/// An answer from outside, cut if it is larger than the client that sent `question` accepts by UDP.
+/// Returns an upstream response, truncated if it exceeds the UDP size that the sender of `question`
+/// accepts.
 pub(super) fn fit_for_udp(question: &[u8], answer: Vec<u8>) -> Vec<u8> {
     let limit = Query::parse(question).map_or(UDP_ANSWER_BYTES_MIN, |query| query.udp_limit());
     cut(&answer).filter(|_| answer.len() > limit).unwrap_or(answer)

@@ -1,10 +1,11 @@
 //! DNS for containers.
 //!
-//! [`DnsTable`] lists the names: a pure function of the network state that this node has applied,
-//! minus the nodes that it suspects. [`DnsServer`] answers from it, inside each container's network
-//! namespace; it lives in the process that outlives the daemon and keeps answering from its last
-//! table. The engine adds the names of local networks ([`LocalNames`]). Answers are not cached.
-//! [`crate::netd::Names`] is the daemon's handle to it.
+//! [`DnsTable`] lists the names. It is a pure function of the network state that this node has
+//! applied, excluding the nodes that it suspects to be unreachable. [`DnsServer`] answers queries
+//! from that table, inside each container's network namespace. The server runs in the process that
+//! outlives the daemon, and keeps answering from its last table. The engine adds the names in local
+//! networks ([`LocalNames`]). Responses are not cached. [`crate::netd::Names`] is the daemon's
+//! handle to the server.
 
 mod answer;
 mod local;

@@ -20,8 +20,8 @@ impl OfflineResolver {
         Self { zone, networks: table.networks.keys().copied().collect() }
     }
 
-    /// The answer to the UDP packet `question`, if it gets one. If it is forwarded, the server
-    /// outside sends `upstream`.
+    /// Returns the response to the UDP packet `question`, if there is one. If the query is
+    /// forwarded, `upstream` stands in for the upstream server's response.
     pub fn answer(&self, question: &[u8], upstream: &[u8]) -> Option<Vec<u8>> {
         let querier = Querier { stack: None, networks: &self.networks, local: None };
         match message::reply_to(&self.zone, querier, question, Transport::Udp, &mut |_| {}) {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Where containers in networks across hosts find the resolver.
+/// The resolver's address for containers in multi-host networks.
 pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 
 /// Resolver settings of a container, as its user gave them.
@@ -20,8 +20,8 @@ pub struct DnsOptions {
 
 /// The content of /etc/resolv.conf in a container that is in a network across hosts.
 ///
-/// `ndots:0` is the default, so that a name without a dot is looked up as it stands first: names of
-/// services have none.
+/// `ndots:0` is the default, so that a name without a dot is first looked up as is. Service names
+/// contain no dot.
 pub fn resolv_conf(options: &DnsOptions) -> String {
     let mut text = format!("nameserver {RESOLVER}\n");
     if !options.search.is_empty() {

@@ -13,8 +13,7 @@ const PRIORITY: i32 = -100;
 /// Where resolver libraries ask.
 const DNS_PORT: u16 = 53;
 
-/// Puts the rules into the network namespace of the calling thread, in place of those that were
-/// there.
+/// Installs the rules in the calling thread's network namespace, replacing any previous rules.
 pub(super) fn install(udp_port: u16, tcp_port: u16) -> Result<nft::Session, NftError> {
     let mut batch = Batch::new(nft::FAMILY_IPV4, TABLE);
     batch.add_table();

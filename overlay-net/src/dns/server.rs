@@ -38,7 +38,7 @@ pub enum DnsError {
     },
 }
 
-/// A container's resolver at work; it ends when this is dropped.
+/// A container's running resolver. Dropping this value stops the resolver.
 #[derive(Debug)]
 struct Running {
     served: Arc<Served>,
@@ -84,10 +84,12 @@ impl DnsServer {
         self.core.zone.write()
     }
 
-    /// Gives a container its resolver, or changes networks and settings of the one that it has.
+    /// Starts a resolver for a container, or updates the networks and settings of its existing
+    /// resolver.
     ///
     /// # Errors
-    /// When the namespace does not take it; the container has no resolver then.
+    /// Fails if the resolver can't be set up in the container's namespace. The container then has
+    /// no resolver.
     pub async fn open_container(&self, container: DnsContainer) -> Result<(), DnsError> {
         self.change(container.id, &|sources| sources.cluster = Some(container.clone())).await
     }
@@ -95,7 +97,7 @@ impl DnsServer {
     /// Sets or removes a container's names in local networks, and its resolver for them.
     ///
     /// # Errors
-    /// When the namespace does not take it.
+    /// Fails if the resolver can't be set up in the container's namespace.
     pub async fn set_local(
         &self,
         id: ContainerId,
@@ -164,8 +166,8 @@ impl DnsServer {
         Ok(())
     }
 
-    /// Takes a container's resolver away; harmless if it has none. The rules in its namespace stay:
-    /// they end with it.
+    /// Stops a container's resolver. Does nothing if it has none. The redirect rules stay in the
+    /// container's namespace, and disappear with the namespace.
     pub async fn close_container(&self, id: ContainerId) {
         if let Err(err) = self.change(id, &|sources| sources.cluster = None).await {
             tracing::debug!(container_id = %id, %err, "a container's namespace is gone");

@@ -1,4 +1,4 @@
-//! Sockets inside other network namespaces, made by threads that end afterwards.
+//! Creates sockets inside other network namespaces, using short-lived threads.
 
 use super::options::RESOLVER;
 use super::redirect;
@@ -30,7 +30,8 @@ async fn inside<T: Send + 'static>(
     .await
 }
 
-/// The resolver's sockets in the namespace at `netns`, with the rules that lead to them.
+/// Opens the resolver's sockets in the namespace at `netns`, and installs the rules that redirect
+/// queries to them.
 pub(super) async fn listen(
     netns: PathBuf,
 ) -> io::Result<(tokio::net::UdpSocket, tokio::net::TcpListener)> {

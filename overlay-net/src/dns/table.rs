@@ -47,8 +47,8 @@ pub struct DnsKey {
 pub struct DnsNetwork {
     /// The network's name in lower case, which is also the domain of the names in it.
     pub name: String,
-    /// Whether the network resolves no names. This is so for the ingress network, whose services
-    /// were never meant to know each other.
+    /// Whether the network resolves no names. This applies to the ingress network, whose services
+    /// are not meant to discover each other.
     pub nameless: bool,
     /// Whether the network is internal, so that its containers can't resolve outside names through
     /// it.
@@ -63,7 +63,8 @@ pub struct DnsNames {
     /// The owner's name.
     pub name: String,
     pub aliases: Vec<String>,
-    /// The addresses that the name and aliases resolve to; `None`: the members in rotation.
+    /// The virtual IP that the name and aliases resolve to. With `None`, they resolve to the
+    /// members in rotation.
     pub vip: Option<Addresses>,
     /// The tasks, or the container itself.
     pub members: Vec<DnsMember>,
@@ -121,7 +122,7 @@ pub enum DnsChange {
     Names(DnsKey, Option<DnsNames>),
 }
 
-/// A change of the table that answers are given from. It is in force as a whole, or not at all.
+/// An update to the table from which queries are answered. It is applied atomically.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct DnsUpdate {
     /// Whether this update replaces the whole table.
@@ -130,7 +131,7 @@ pub struct DnsUpdate {
 }
 
 impl DnsTable {
-    /// The names of `state` as a node with this outlook sees them.
+    /// Builds the table for `state`, as seen by a node with this `outlook`.
     pub fn of(state: &NetState, outlook: &Outlook<'_>) -> Self {
         let mut table = Self::default();
         for network in state.networks.values() {
@@ -177,7 +178,7 @@ impl DnsTable {
         }
         let rotation = outlook.behind_name(service.on_partition, members.iter().copied());
         // A last-resort task on a suspected node leaves the rotation once it has a replacement on
-        // another node, which may need the slot's DNS name to become ready.
+        // another node. The replacement may need the slot's DNS name in order to become ready.
         let gives_way = |old: &NetEndpoint| {
             old.last_resort
                 && outlook.suspects.contains(&old.node_id)
@@ -208,7 +209,8 @@ impl DnsTable {
     }
 
     fn add_container(&mut self, id: ContainerId, endpoint: &NetEndpoint, outlook: &Outlook<'_>) {
-        // A standalone container has no substitute, so suspicion of its node changes nothing.
+        // A standalone container has no replacement, so it stays in rotation even if its node is
+        // suspected to be unreachable.
         let in_rotation =
             !outlook.rotation(OnPartition::Keep, std::iter::once(endpoint)).is_empty();
         for end in &endpoint.endpoints {
@@ -275,7 +277,7 @@ fn put<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
     };
 }
 
-/// The keys at which `newer` is not as `older`, with their new values.
+/// Returns the keys whose values differ between `older` and `newer`, with their new values.
 fn differences<'m, K: Ord + Copy, V: PartialEq + Clone>(
     older: &'m BTreeMap<K, V>,
     newer: &'m BTreeMap<K, V>,

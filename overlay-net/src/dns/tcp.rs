@@ -18,7 +18,8 @@ const IDLE_MAX: Duration = Duration::from_secs(10);
 /// Pause after a failed accept: out of descriptors, most likely.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
-/// Answers at `listener` until it is cancelled; open connections end with it.
+/// Serves queries on `listener` until the future is cancelled, which also closes the open
+/// connections.
 pub(super) async fn serve(core: Arc<Core>, served: Arc<Served>, listener: TcpListener) {
     let mut connections = JoinSet::new();
     loop {

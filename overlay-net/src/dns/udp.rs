@@ -9,8 +9,8 @@ use std::sync::Arc;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-/// Answers at `socket` until it is cancelled; the questions that wait for servers outside end with
-/// it.
+/// Serves queries on `socket` until the future is cancelled, which also cancels the pending
+/// upstream queries.
 pub(super) async fn serve(core: Arc<Core>, served: Arc<Served>, socket: UdpSocket) {
     let socket = Arc::new(socket);
     let mut waiting = JoinSet::new();
@@ -69,7 +69,8 @@ fn take(
     }
 }
 
-/// Sends an answer. If the socket is full it is dropped, and the client asks again.
+/// Sends a response. If the socket's buffer is full, the response is dropped, and the client
+/// retries.
 fn send(socket: &UdpSocket, answer: &[u8], client: SocketAddr) {
     if answer.is_empty() {
         return;

@@ -1,5 +1,5 @@
-//! Forwards queries to upstream servers, one after the other until one answers. That one is tried
-//! first next time.
+//! Forwards queries to upstream servers, trying each in turn until one responds. The server that
+//! responded is tried first for the next query.
 
 use super::message::{self, Evaluated, Transport, UDP_BYTES_MAX};
 use super::options::RESOLVER;
@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{timeout, timeout_at};
 
-/// How long one server has for an answer.
+/// The timeout for one server's response.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a UDP query is resent to the same server: one lost packet does not mean a dead
 /// server.
@@ -39,9 +39,10 @@ impl Upstreams {
         Self { servers, origin, first: AtomicUsize::new(0) }
     }
 
-    /// The servers that a container's user named, queried from within the container's namespace:
-    /// they may be in its networks. `None` if there are none. The resolver itself is not one of
-    /// them: it would ask itself.
+    /// Returns the name servers that the user has configured for a container, or `None` if there
+    /// are none. They are queried from within the container's namespace, because they may be in its
+    /// networks. This resolver's own address is excluded, because it would forward queries to
+    /// itself.
     pub(super) fn of_container(nameservers: &[IpAddr], netns: &Path) -> Option<Self> {
         if nameservers.is_empty() {
             return None;
@@ -51,8 +52,9 @@ impl Upstreams {
         Some(Self::new(servers.take(SERVERS_MAX).collect(), Origin::Namespace(netns.to_owned())))
     }
 
-    /// An answer to `question`, with its id; `None` if no server gives one. A server that reports a
-    /// failure is skipped, and its response is used only if no other server has a better one.
+    /// Returns a response to `question` with the same id, or `None` if no server responds. A server
+    /// that reports a failure is skipped, and its response is used only if no other server has a
+    /// better one.
     pub(super) async fn ask(&self, question: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let count = self.servers.len();
         let first = self.first.load(Ordering::Relaxed);
@@ -177,7 +179,8 @@ impl HostResolvers {
         Self { path, read: Mutex::new(read) }
     }
 
-    /// The resolvers currently in the file. A file that can't be read changes nothing.
+    /// Returns the resolvers currently in the file. If the file can't be read, the previous
+    /// resolvers stay in use.
     pub(super) fn current(&self) -> Arc<Upstreams> {
         let mut read = self.read.lock();
         let state = self.state().ok();

@@ -1,11 +1,12 @@
-//! The part of DNS's wire format that the resolver needs (RFC 1035, RFC 6891): one question in; A,
-//! AAAA and PTR records out. Everything else is forwarded as bytes. A compression pointer is never
-//! followed.
+//! The subset of the DNS wire format that the resolver needs (RFC 1035, RFC 6891). It parses
+//! queries with one question, and writes A, AAAA and PTR records. Everything else is forwarded as
+//! raw bytes. Compression pointers are never followed.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Answers must not be cached (RFC 1035, section 3.2.1). The resolver is on the client's machine,
-/// so a cache saves little, and every batch of an update would have to wait for it to expire.
+/// Answers must not be cached (RFC 1035, section 3.2.1). The resolver runs on the client's machine,
+/// so a cache saves little, and every batch of a rolling update would have to wait for cached
+/// answers to expire.
 const TTL_S: u32 = 0;
 /// Largest UDP answer to a client without EDNS, in bytes (RFC 1035, section 4.2.1).
 pub(super) const UDP_ANSWER_BYTES_MIN: usize = 512;
@@ -100,7 +101,8 @@ pub(super) fn question_of(packet: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// FORMERR without a question, for a packet whose question can't be repeated.
+/// Builds a FORMERR response without a question section, for a packet whose question can't be
+/// echoed.
 pub(super) fn format_error(id: u16) -> Vec<u8> {
     [&id.to_be_bytes()[..], &[QR, ResponseCode::FormErr as u8], &[0; 8]].concat()
 }
@@ -114,7 +116,7 @@ struct Edns {
 
 /// A packet with one question and no answers.
 pub(super) struct Query<'p> {
-    /// The header and the question, as they came.
+    /// The raw bytes of the header and the question.
     start: &'p [u8],
     /// The queried name, in lower case and without the final dot.
     pub(super) name: String,
@@ -220,8 +222,8 @@ fn number(bytes: &mut &[u8]) -> Option<u16> {
     Some(u16::from_be_bytes(bytes.split_off(..2)?.try_into().ok()?))
 }
 
-/// Takes a name, up to its end or to a compression pointer. A byte that none of our names has
-/// becomes `?`, so that a dot inside a label is not mistaken for a separator.
+/// Consumes a name, up to its end or to a compression pointer. Any byte that can't occur in our
+/// names is replaced by `?`, so that a dot inside a label is not mistaken for a separator.
 fn name(bytes: &mut &[u8]) -> Option<String> {
     let mut name = String::new();
     loop {

@@ -23,7 +23,7 @@ pub(super) enum Found<T> {
 /// All names of a node, indexed.
 #[derive(Debug, Default)]
 pub(super) struct Zone {
-    /// The names that the engine gave.
+    /// The names in local networks, which the engine provides.
     pub(super) local: super::local::LocalZone,
     /// The stack of each container that belongs to one.
     pub(super) stacks: BTreeMap<ContainerId, String>,
@@ -37,7 +37,7 @@ struct Search<'z> {
     zone: &'z Zone,
     /// The networks to search, in order.
     networks: Vec<&'z Network>,
-    /// The stack of the container that asks.
+    /// The stack of the querying container.
     stack: Option<&'z str>,
 }
 
@@ -51,7 +51,7 @@ struct Network {
 }
 
 impl Zone {
-    /// Takes an update of the table.
+    /// Applies an update to the table.
     pub(super) fn apply(&mut self, update: DnsUpdate) {
         if update.complete {
             self.networks.clear();
@@ -68,7 +68,7 @@ impl Zone {
         self.networks.retain(|_, network| network.info.is_some() || !network.owners.is_empty());
     }
 
-    /// Takes an update of the services' stacks and host names.
+    /// Applies an update to the services' stacks and host names.
     pub(super) fn apply_services(&mut self, update: DnsServiceUpdate) {
         if update.complete {
             self.services.clear();
@@ -91,8 +91,9 @@ impl Zone {
     /// without the final dot.
     ///
     /// The networks are searched in order, first for the whole name, then for `NAME.NETWORK`. Host
-    /// names count only after that, so they never displace the name of a service or a container.
-    /// Only a host name in the querier's own stack comes before the short names of other stacks.
+    /// names are considered only after that, so they never shadow the name of a service or a
+    /// container. The one exception is that a host name in the querier's own stack takes precedence
+    /// over the short names of other stacks.
     pub(super) fn addresses(
         &self,
         networks: &[NetworkId],
@@ -160,8 +161,9 @@ impl<'z> Search<'z> {
         is_first.then(|| self.hostname(name))?
     }
 
-    /// The tasks with this host name. Peers look for each other before they are ready, so tasks out
-    /// of rotation count too, unless one in rotation has the same name.
+    /// Returns the addresses of the tasks with this host name. Peers look each other up before they
+    /// are ready, so tasks out of rotation are included too, unless a task in rotation has the same
+    /// name.
     fn hostname(&self, name: &str) -> Option<Vec<Addresses>> {
         self.networks.iter().find_map(|network| {
             let mut tasks = Vec::new();
@@ -177,9 +179,9 @@ impl<'z> Search<'z> {
         })
     }
 
-    /// The owners of a name in `network`. If the querier's own stack has the name in any of the
-    /// networks, others don't count: `db` must never lead to the database of another stack.
-    /// `holders` gives all owners of the name.
+    /// Returns the owners of a name in `network` that the querier may see. If the querier's own
+    /// stack has the name in any of the networks, other owners are hidden: `db` must never resolve
+    /// to another stack's database. `holders` returns all owners of the name.
     fn visible(
         &self,
         network: &'z Network,
@@ -222,7 +224,7 @@ impl<'z> Search<'z> {
         })
     }
 
-    /// A name, an alias of a service, a container or a task.
+    /// Resolves an exact name or alias of a service, a container or a task.
     fn exact(&self, network: &'z Network, name: &str) -> Option<Vec<Addresses>> {
         let mut owners = self.owners_of(network, name).peekable();
         owners.peek()?;
@@ -246,8 +248,8 @@ impl<'z> Search<'z> {
         Some(services.flat_map(|names| in_rotation(&names.members)).collect())
     }
 
-    /// `SLOT.SERVICE`. A task answers to its own name even out of rotation: the client wants this
-    /// specific task.
+    /// Resolves `SLOT.SERVICE`. A task's own name resolves even when the task is out of rotation,
+    /// because the client wants this specific task.
     fn slot(&self, network: &'z Network, name: &str) -> Option<Vec<Addresses>> {
         let (slot, service) = name.split_once('.')?;
         let slot = decimal(slot)?;
@@ -255,8 +257,8 @@ impl<'z> Search<'z> {
         some(latest(members.filter(|member| member.slot == slot)).map(|member| member.addresses))
     }
 
-    /// `SERVICE.SLOT` (or the node's id for a global service), or the same with the task's id
-    /// behind it.
+    /// Resolves `SERVICE.SLOT`, optionally followed by the task's id. For a global service, the
+    /// node's id takes the place of the slot.
     fn member(&self, network: &'z Network, name: &str) -> Option<Vec<Addresses>> {
         let (front, last) = name.rsplit_once('.')?;
         let stable = self.services(network, front).flat_map(|names| &names.members);
@@ -311,8 +313,8 @@ impl Network {
     }
 }
 
-/// The members that stable names resolve to. If a task in rotation has a name, only that task
-/// counts, because any other with that name is its predecessor on a host that was lost.
+/// Returns the members that stable names resolve to. If a task in rotation has a name, only that
+/// task is returned, because any other task with that name is its predecessor on a lost host.
 fn latest<'m>(members: impl Iterator<Item = &'m DnsMember>) -> impl Iterator<Item = &'m DnsMember> {
     let members: Vec<_> = members.collect();
     let served: BTreeSet<&str> = members
@@ -346,7 +348,7 @@ fn is_task(member: &DnsMember, id: &str) -> bool {
     matches!(member.id, EndpointId::Task(task) if task.to_string() == id)
 }
 
-/// A slot as it is written: `3`, but neither `03` nor `+3`.
+/// Parses a slot number in canonical form: `3`, but neither `03` nor `+3`.
 fn decimal(text: &str) -> Option<u64> {
     let plain = text.bytes().all(|byte| byte.is_ascii_digit()) && !text.starts_with('0');
     if plain { text.parse().ok() } else { None }

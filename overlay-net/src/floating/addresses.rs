@@ -1,7 +1,7 @@
 //! Floating IPs in the kernel, and the links that they belong on.
 //!
-//! An address is marked as ours by its metric. It has no route of its own, so the metric means
-//! nothing else.
+//! An address is marked as ours by its metric. The address has no route of its own, so the metric
+//! has no other effect.
 
 use super::error::FloatingError;
 use crate::InstanceTag;
@@ -57,13 +57,13 @@ impl Addresses {
             .collect()
     }
 
-    /// Whether the machine has the address from somebody else than this daemon.
+    /// Whether the address was configured on this machine by something other than this daemon.
     pub(super) fn is_configured_by_others(&self, address: IpAddr) -> bool {
         self.entries(address).any(|message| !self.is_ours(message))
     }
 
-    /// The link that the address belongs on. Without a name, that is the one whose network contains
-    /// it.
+    /// Returns the link that the address belongs on. If no interface name is given, that is the
+    /// link whose network contains the address.
     pub(super) async fn link_for(
         &self,
         address: IpAddr,
@@ -109,11 +109,11 @@ impl Addresses {
         Ok(mac.map(|mac| Link { index, name, mac, is_running }))
     }
 
-    /// Puts the address on the link, and takes it off any other. Returns whether that was
-    /// necessary.
+    /// Adds the address to the link, and removes it from any other link. Returns whether anything
+    /// had to change.
     ///
-    /// The kernel does not choose it as a source: IPv4 prefers the link's own address, and for IPv6
-    /// it is deprecated.
+    /// The kernel does not choose the floating IP as a source address: IPv4 prefers the link's own
+    /// address, and an IPv6 address is marked as deprecated.
     pub(super) async fn add(&self, address: IpAddr, link: &Link) -> Result<bool, FloatingError> {
         if self.floating().contains(&(address, link.index)) {
             return Ok(false);
@@ -166,7 +166,7 @@ impl Addresses {
 /// reboot does.
 ///
 /// # Errors
-/// The kernel does not answer.
+/// Fails if a netlink request to the kernel fails.
 pub async fn forget_floating_addresses(netlink: &Handle) -> Result<(), rtnetlink::Error> {
     let all: Vec<AddressMessage> = netlink.address().get().execute().try_collect().await?;
     for message in all {
@@ -196,7 +196,7 @@ fn network_of(message: &AddressMessage) -> Option<IpNet> {
     IpNet::new(own?, message.header.prefix_len).ok()
 }
 
-/// Whether a machine of the network may have the address.
+/// Whether the address is a valid host address in the network.
 fn is_host(network: IpNet, address: IpAddr) -> bool {
     let is_reserved =
         address == network.network() || (address.is_ipv4() && address == network.broadcast());

@@ -1,9 +1,10 @@
 //! Announces a floating IP that this machine owns, and detects conflicting claims.
 //!
-//! An owner announces the address only when the leader has just confirmed it. If another machine
-//! announces it and no confirmation follows, the leader has reassigned it, and this owner releases
-//! it. So if two owners hear each other, only the one that announced last remains, and an owner
-//! that merely has no leader keeps its address.
+//! An owner announces the address only right after the leader has confirmed its ownership. If
+//! another machine announces the address and no confirmation follows, the leader must have
+//! reassigned it, so this owner releases it. As a result, if two owners hear each other, only the
+//! one that announced last keeps the address. An owner that has merely lost contact with the leader
+//! keeps its address.
 
 use super::addresses::Addresses;
 use super::error::FloatingError;
@@ -17,10 +18,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The number of announcements when an address is taken. Some may get lost.
+/// The number of announcements sent when an address is acquired, since some may get lost.
 const BURST: usize = 5;
-/// For this long after an address was taken or contested, it is announced at each confirmation from
-/// the leader. A switch may need time before it forwards for a port.
+/// For this long after an address was acquired or contested, it is announced on each confirmation
+/// from the leader. A switch may need time before it forwards traffic on a port.
 const REPEAT_FOR: Duration = Duration::from_secs(5);
 /// The time between periodic announcements of a held address. Unless the address is contested, each
 /// is followed by a probe for other owners.
@@ -30,8 +31,8 @@ const RIVAL_MEMORY: Duration = Duration::from_secs(25);
 /// How long an owner waits for a confirmation after another machine's announcement.
 const CHALLENGE_WAIT: Duration = ORDER_PERIOD.saturating_mul(2);
 
-/// Watches over one floating IP on its link. Dropping it ends the watch, and leaves the
-/// address where it is.
+/// Monitors one floating IP on its link. Dropping this value stops the monitoring, and leaves the
+/// address configured.
 pub(super) struct Guard {
     /// Each value is a confirmation, and says whether an earlier owner may still have the address.
     confirmations: watch::Sender<bool>,
@@ -57,12 +58,13 @@ impl Guard {
         !self.confirmations.is_closed()
     }
 
-    /// The leader has said that the address belongs here.
+    /// Records the leader's confirmation that this machine owns the address.
     pub(super) fn confirm(&self, is_contested: bool) {
         self.confirmations.send_replace(is_contested);
     }
 
-    /// The machine that claims the address too, although the leader knows of no earlier owner.
+    /// Returns the hardware address of another machine that also claims the address, although the
+    /// leader knows of no earlier owner.
     pub(super) fn rival(&self) -> Option<Mac> {
         *self.rival.borrow()
     }
@@ -92,8 +94,8 @@ async fn until_replaced(
             () = sleep_until(give_up_at.unwrap_or_else(Instant::now)), if give_up_at.is_some() => return,
             claim = wire.next_claim() => match claim {
                 Ok(claim) => tenure.hear(claim, Instant::now()),
-                // The socket reports once that its link went down, and works again when the link
-                // does.
+                // The socket returns one error when its link goes down, and works again once the
+                // link is back up.
                 Err(_) => sleep(ORDER_PERIOD / 10).await,
             },
         }
@@ -113,7 +115,7 @@ struct Packets {
     probes: bool,
 }
 
-/// The decisions of a guard. Pure.
+/// The decision logic of a `Guard`, without any I/O.
 #[derive(Debug, Default)]
 struct Tenure {
     repeat_until: Option<Instant>,

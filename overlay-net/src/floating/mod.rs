@@ -1,13 +1,14 @@
-//! The floating IPs that this machine holds. The leader decides where each belongs, and
-//! repeats its orders every second.
+//! Manages the floating IPs that this machine owns. The leader assigns each address to a node, and
+//! resends its orders every second.
 //!
 //! * `addresses` adds them to links, and finds and removes them.
-//! * `wire` announces an address on its link, and hears other machines that claim it.
-//! * `guard` decides when to announce, and when to let an address go without an order.
-//! * `pause` holds new connections back while an address is handed over.
+//! * `wire` announces an address on its link, and detects other machines that claim it.
+//! * `guard` decides when to announce an address, and when to release it without an order from the
+//!   leader.
+//! * `pause` delays new connections while an address is handed over.
 //!
-//! Nothing is saved. The kernel keeps an address while the daemon restarts, and a reboot forgets
-//! it.
+//! Nothing is persisted. The kernel keeps an address while the daemon restarts, and a reboot
+//! removes it.
 
 mod addresses;
 mod error;
@@ -35,11 +36,13 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use wire::Wire;
 
-/// For this long after an order, one from an older version of the store is taken for a delayed
-/// message. Later it comes from a cluster that was restored.
+/// For this long after an order was received, an order from an older version of the store is
+/// treated as a delayed message. After that, it is assumed to come from a cluster that was
+/// restored.
 const DELAY_MAX: Duration = Duration::from_secs(10);
 
-/// Carries out the leader's orders about floating IPs. It does nothing until it gets one.
+/// Carries out the leader's orders about floating IPs. It does nothing until it receives the first
+/// order.
 #[derive(Clone)]
 pub struct FloatingHandle {
     tag: InstanceTag,
@@ -51,7 +54,7 @@ pub struct FloatingHandle {
 struct Holdings {
     last_order: Option<(Version, Instant)>,
     guards: BTreeMap<IpAddr, Guard>,
-    /// The addresses at which new connections may be held back.
+    /// The addresses for which new connections may currently be paused.
     paused: BTreeSet<IpAddr>,
 }
 
@@ -66,10 +69,10 @@ impl FloatingHandle {
         self.changes.subscribe()
     }
 
-    /// Watches over the addresses that an earlier daemon has left on links.
+    /// Resumes monitoring the addresses that an earlier daemon has left on links.
     ///
     /// # Errors
-    /// The kernel does not answer, or refuses a socket.
+    /// Fails if a netlink request fails, or the kernel refuses to open a socket.
     pub async fn resume(&self) -> Result<(), FloatingError> {
         let mut holdings = self.holdings.lock().await;
         let kernel = Addresses::read(&self.tag).await?;
@@ -84,7 +87,7 @@ impl FloatingHandle {
     /// Removes all addresses, because the node is no longer part of its cluster.
     ///
     /// # Errors
-    /// The kernel does not answer.
+    /// Fails if a netlink request to the kernel fails.
     pub async fn release(&self) -> Result<(), FloatingError> {
         let mut holdings = self.holdings.lock().await;
         *holdings = Holdings::default();
@@ -95,11 +98,11 @@ impl FloatingHandle {
         pause::remove_leftovers(&self.tag).await
     }
 
-    /// Holds the addresses that `orders` give to this node, and no others.
+    /// Configures exactly the addresses that `orders` assign to this node, and removes all others.
     ///
     /// # Errors
-    /// Newer orders have come, or the kernel does not give an address up. A failure to take one is
-    /// part of the report.
+    /// Fails if newer orders have already arrived, or the kernel can't remove an address. A failure
+    /// to add an address is returned in the report instead.
     pub async fn obey(&self, orders: &FloatingOrders) -> Result<FloatingReport, FloatingError> {
         let mut holdings = self.holdings.lock().await;
         let is_newer = |(version, at): (Version, Instant)| {
@@ -135,7 +138,7 @@ impl FloatingHandle {
         Ok(report)
     }
 
-    /// Carries out the order about one address. Returns what is in the way.
+    /// Carries out the order for one address. Returns the obstacle that prevents it, if any.
     async fn follow(
         &self,
         holdings: &mut Holdings,
@@ -188,8 +191,8 @@ impl FloatingHandle {
         Ok(holdings.guards.entry(address).or_insert(guard))
     }
 
-    /// Begins and ends pauses. After a new one has begun, this waits for the open connections to
-    /// end.
+    /// Starts and ends connection pauses. After starting a new pause, waits for the open
+    /// connections to close.
     async fn pause(
         &self,
         holdings: &mut Holdings,

@@ -1,7 +1,8 @@
 //! Delays new TCP connections to a floating IP during a handover, so that the open ones can finish.
 //!
-//! A connection can't follow its address to another machine. So the old owner drops the first
-//! packet of new ones. Clients repeat that packet after a second, and then reach the new owner.
+//! A connection can't move to another machine with its address. So the old owner drops the first
+//! packet of each new connection. The client retransmits that packet after a second, and then
+//! reaches the new owner.
 
 use super::error::FloatingError;
 use crate::InstanceTag;
@@ -19,8 +20,8 @@ use tokio::time::{sleep, timeout};
 /// The kernel ends a pause automatically after this long, in case the daemon or the leader dies
 /// during it.
 const PAUSE_MAX_MS: u64 = 5_000;
-/// The time between two looks at the open connections. Those of published ports can't be seen, and
-/// get one such period.
+/// The polling interval for open connections. Connections to published ports are not visible, so
+/// they are given one such interval to finish.
 const LOOK_PERIOD: Duration = Duration::from_millis(150);
 
 /// Pauses new connections to exactly these addresses.
@@ -42,7 +43,7 @@ pub(super) async fn set(
     Ok(shoal_spawn::spawn_blocking(move || commit(&table, batch)).await.unwrap_or(Ok(()))?)
 }
 
-/// Removes the table that a daemon has left which died during a pause.
+/// Removes the table left behind by a daemon that died during a pause.
 pub(super) async fn remove_leftovers(tag: &InstanceTag) -> Result<(), FloatingError> {
     if table_exists(FAMILY_INET, &table_name(tag))? {
         set(tag, &BTreeSet::new()).await?;
@@ -109,7 +110,7 @@ fn open_at(line: &str) -> Option<IpAddr> {
     if !OPEN_STATES.contains(&fields.nth(1)?) {
         return None;
     }
-    // The kernel prints each four bytes as a number in the machine's byte order.
+    // The kernel prints each group of four bytes as a number in the machine's byte order.
     let mut bytes = Vec::new();
     for start in (0..digits.len()).step_by(8) {
         bytes.extend(u32::from_str_radix(digits.get(start..start + 8)?, 16).ok()?.to_ne_bytes());

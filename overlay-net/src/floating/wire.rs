@@ -1,5 +1,5 @@
-//! Announces one address on its link, and hears who else claims it: by ARP (RFC 5227) for IPv4, and
-//! by neighbour discovery (RFC 4861) for IPv6.
+//! Announces one address on its link, and detects other machines that claim it. Uses ARP (RFC 5227)
+//! for IPv4, and neighbour discovery (RFC 4861) for IPv6.
 
 use super::addresses::Link;
 use super::error::FloatingError;
@@ -13,8 +13,8 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 const ETHERTYPE_ARP: u16 = 0x0806;
-/// What follows the two Ethernet addresses of a frame: ARP, for Ethernet and IPv4, with the lengths
-/// of their addresses.
+/// The bytes that follow the two Ethernet addresses in a frame: the ARP frame type, the hardware
+/// and protocol types (Ethernet and IPv4), and their address lengths.
 const ARP_START: [u8; 8] = [0x08, 0x06, 0, 1, 0x08, 0, 6, 4];
 const ARP_REQUEST: [u8; 2] = [0, 1];
 
@@ -26,7 +26,8 @@ const OPTION_SOURCE_MAC: u8 = 1;
 const OPTION_TARGET_MAC: u8 = 2;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
-/// How often the link is asked for the owner of an address, and how long each answer may take.
+/// How many probes are sent to find the owner of an address, and how long to wait for a reply to
+/// each.
 const PROBES: usize = 3;
 const PROBE_WAIT: Duration = Duration::from_millis(100);
 
@@ -72,7 +73,8 @@ impl Wire {
         }
     }
 
-    /// Asks who has the address, in a way that changes no machine's entry for it.
+    /// Sends a probe for the owner of the address, without changing any machine's neighbour cache
+    /// entry for it.
     pub(super) fn probe(&self) -> Result<(), FloatingError> {
         match self.address {
             IpAddr::V4(address) => {
@@ -95,7 +97,8 @@ impl Wire {
         Ok(None)
     }
 
-    /// Waits for a claim of another machine. Cancelling the wait loses none.
+    /// Waits for another machine to claim the address. Cancel-safe: no claim is lost if the future
+    /// is dropped.
     pub(super) async fn next_claim(&self) -> Result<Claim, FloatingError> {
         let mut buffer = [0; 128];
         loop {

@@ -11,17 +11,19 @@ use rtnetlink::packet_route::link::{InfoKind, LinkMessage};
 use rtnetlink::{LinkBridge, LinkUnspec, LinkVlan};
 
 impl LocalNet {
-    /// Makes a bridge with its addresses, its NAT and its isolation; harmless if it is there.
+    /// Creates a bridge with its addresses, NAT and isolation rules. It is safe to call if the
+    /// bridge already exists.
     ///
     /// # Errors
-    /// A refused request names the bridge.
+    /// Fails if the kernel rejects a request. The error includes the bridge's name.
     pub async fn ensure_bridge(&self, bridge: &BridgeSpec) -> Result<(), LocalNetError> {
         let name = bridge.name.as_str();
         let mut message =
             LinkBridge::new(name).down().mtu(bridge.mtu).link_group(self.tag.link_group());
-        // Without its own hardware address, a bridge borrows one from its ports and changes it as
-        // they come and go. With one, it has no carrier while it has no ports, and a bridge that
-        // replaces a parent link never has any.
+        // A bridge without its own hardware address uses that of one of its ports, so the address
+        // changes as ports come and go. A bridge with its own address has no carrier while it has
+        // no ports. That rules it out for a bridge that replaces a parent link, which never has any
+        // ports.
         if !bridge.subnets.is_empty() {
             message = message.address(links::random_mac());
         }
@@ -55,8 +57,8 @@ impl LocalNet {
         if bridge.internal {
             return Ok(());
         }
-        // Published ports answer on 127.0.0.1 too; the raw chain drops what containers send there
-        // (see `ruleset`).
+        // Published ports are reachable on 127.0.0.1 too. The raw chain drops packets that
+        // containers send to that address (see `ruleset`).
         write_setting(&format!("/proc/sys/net/ipv4/conf/{name}/route_localnet"), "1")?;
         if self.policy.leave_forwarding {
             return Ok(());
@@ -65,10 +67,10 @@ impl LocalNet {
         if ipv6 { forward_ipv6() } else { Ok(()) }
     }
 
-    /// Makes sure that a parent link exists. One called `LINK.NUMBER` is made as that VLAN.
+    /// Ensures that a parent link exists. A name of the form `LINK.NUMBER` is created as that VLAN.
     ///
     /// # Errors
-    /// When there is no such link, or the kernel has no VLANs.
+    /// Fails if there is no such link, or the kernel does not support VLANs.
     pub async fn ensure_parent(&self, name: &str) -> Result<(), LocalNetError> {
         if self.owns(name).await?.is_some() {
             return Ok(());
@@ -86,15 +88,16 @@ impl LocalNet {
     /// Whether this instance made the link; `None` if there is no such link.
     ///
     /// # Errors
-    /// The kernel does not answer.
+    /// Fails if a netlink request to the kernel fails.
     pub async fn owns(&self, name: &str) -> Result<Option<bool>, LocalNetError> {
         Ok(links::find(&self.netlink, name).await?.map(|link| link.is_local(&self.tag)))
     }
 
-    /// Removes a bridge or a parent if this instance made it, and its rules in any case.
+    /// Removes a bridge or a parent link if this instance created it. Its rules are removed in any
+    /// case.
     ///
     /// # Errors
-    /// A refused request names the link.
+    /// Fails if the kernel rejects a request. The error includes the link's name.
     pub async fn remove_link(&self, name: &str) -> Result<(), LocalNetError> {
         let owned = self.owns(name).await?;
         if owned == Some(true) {

@@ -25,7 +25,7 @@ impl LocalNet {
     /// Whether `docker0` is a bridge without ports that no daemon uses.
     ///
     /// # Errors
-    /// The kernel does not answer.
+    /// Fails if a netlink request to the kernel fails.
     pub async fn docker0_is_vacant(&self, _turn: &Turn) -> Result<bool, LocalNetError> {
         let all = links::all(&self.netlink).await?;
         let Some(link) = all.iter().find(|link| link.name == DOCKER0) else { return Ok(false) };
@@ -36,7 +36,7 @@ impl LocalNet {
             && !docker_may_run())
     }
 
-    /// Makes a vacant `docker0` this instance's.
+    /// Takes ownership of an unused `docker0` for this instance.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -54,8 +54,8 @@ impl LocalNet {
             .map_err(link_error("adopt", DOCKER0))
     }
 
-    /// Leaves `docker0` vacant, with its addresses, if this daemon adopted it. No container may be
-    /// on it.
+    /// Releases `docker0` if this daemon adopted it, and leaves its addresses in place. No
+    /// container may be attached to it.
     ///
     /// # Errors
     /// When the kernel refuses.

@@ -58,7 +58,7 @@ pub enum LocalNetError {
         /// A container's id, or `another process`.
         holder: String,
     },
-    /// The address can't be bound: not ours, or no rights.
+    /// The address can't be bound, because it is not one of this machine's or permission is denied.
     #[error("failed to reserve port {host_port}/{transport} on {host_ip}")]
     Reserve {
         host_ip: IpAddr,

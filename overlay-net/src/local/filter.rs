@@ -1,7 +1,7 @@
 //! Keeps the three local tables (IPv4, IPv6, bridge) equal to their models. Everything here blocks.
 //!
-//! A change is the difference between two models. Containers share no element, so their models are
-//! compared alone.
+//! A change is the difference between two models. Containers share no set elements, so each
+//! container's model can be compared on its own.
 
 use super::firewall::FirewallController;
 use super::plan::{BridgeSpec, ContainerRules, HostPolicy};
@@ -12,7 +12,7 @@ use crate::{InstanceTag, Transport, conntrack};
 use shoal_model::primitives::error::chain;
 use std::collections::BTreeMap;
 
-/// Models by the number of their family.
+/// The table models, keyed by protocol family number.
 type Tables = BTreeMap<u8, Model>;
 
 pub(super) struct Filter {
@@ -25,8 +25,8 @@ pub(super) struct Filter {
     closes_metadata: bool,
     /// The tables have been written, and not removed since.
     started: bool,
-    /// The generation of the kernel's rule set before the last check. Nothing has changed while it
-    /// lasts.
+    /// The generation of the kernel's rule set before the last check. As long as the generation is
+    /// the same, nothing has changed.
     checked_in: Option<u32>,
     /// The kernel can filter on bridges.
     pub(super) sees_frames: bool,
@@ -189,8 +189,8 @@ impl Filter {
         }
     }
 
-    /// Sends the differences. If the kernel does not have what they build on, everything is
-    /// written.
+    /// Sends the differences to the kernel. If the kernel is not in the state that they assume, the
+    /// tables are rewritten in full.
     fn change(&mut self, before: &Tables, after: &Tables) -> Result<(), NftError> {
         let table = self.tag.table_name();
         let done = self.started
@@ -202,11 +202,12 @@ impl Filter {
         if done { Ok(()) } else { self.replace(&self.whole()) }
     }
 
-    /// Replaces each table in one transaction, so that no packet ever meets half a table.
+    /// Replaces each table in one transaction, so that no packet ever sees a partially written
+    /// table.
     fn replace(&mut self, tables: &Tables) -> Result<(), NftError> {
         if !tables.is_empty() {
-            // After `nft flush ruleset`, the gate, which applies the host's firewall to published
-            // ports, must be restored before those ports are.
+            // After `nft flush ruleset`, the gate must be restored before the published ports are.
+            // The gate is the table that applies the host's firewall to those ports.
             self.follow_firewall()?;
         }
         let table = self.tag.table_name();

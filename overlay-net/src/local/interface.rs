@@ -26,7 +26,8 @@ impl LocalNet {
     /// Puts an interface with its addresses into the namespace at `path`.
     ///
     /// # Errors
-    /// When the kernel refuses. [`Self::detach`] removes what was made.
+    /// Fails if the kernel rejects a request. [`Self::detach`] removes whatever was already
+    /// created.
     pub async fn attach(&self, path: &Path, spec: &AttachSpec) -> Result<Inside, LocalNetError> {
         let not_entered =
             |err| LocalNetError::Namespace { action: "enter", path: path.to_owned(), err };
@@ -41,9 +42,9 @@ impl LocalNet {
         let paired = matches!(spec.kind, LinkKind::Veth { .. });
         self.make_link(&namespace, spec).await?;
         if paired {
-            // Where bridge-nf-call-iptables is on, a container's packet to its own published port
-            // is sent back through the port that it came from, which a bridge refuses unless the
-            // port is in hairpin mode.
+            // With bridge-nf-call-iptables on, a container's packet to its own published port is
+            // sent back through the bridge port that it came from. A bridge refuses that unless the
+            // bridge port is in hairpin mode.
             let hairpin = LinkBridgePort::new(0).name(spec.host_link.clone()).hairpin(true).build();
             self.netlink
                 .link()
@@ -65,8 +66,8 @@ impl LocalNet {
         let runtime = tokio::runtime::Handle::current();
         let copy = spec.clone();
         let prepared = netns::on_own_thread(move || {
-            // A bridge's port needs no IPv6. With it, every new one makes the kernel walk the
-            // routes of all others.
+            // A bridge port needs no IPv6. With IPv6 enabled, each new port makes the kernel scan
+            // the routes of all other ports.
             write_ipv6_setting(&copy.host_link, "disable_ipv6", "1").map_err(io::Error::other)?;
             setns(&namespace, CloneFlags::CLONE_NEWNET)?;
             let index = nix::net::if_::if_nametoindex(copy.interface.as_str())?;
@@ -108,8 +109,8 @@ impl LocalNet {
             return links::delete_named(&self.netlink, &spec.host_link).await;
         }
         let Inside(inside) = Inside::enter(path).await?;
-        // A link that was never renamed is deleted by its temporary name. An interface with the
-        // final name is then a different one.
+        // A link that was never renamed is deleted by its temporary name. In that case, any
+        // interface that has the final name is a different one.
         let unnamed = links::find(&inside, &spec.host_link).await?.is_some();
         links::delete_named(&inside, if unnamed { &spec.host_link } else { &spec.interface }).await
     }
@@ -150,8 +151,8 @@ impl LocalNet {
     }
 }
 
-/// The interface is born in the container's namespace: moving it there would wait for an RCU grace
-/// period.
+/// The interface is created directly in the container's namespace, because moving it there would
+/// wait for an RCU grace period.
 fn link_message(spec: &AttachSpec, parent: u32, namespace: &File) -> LinkMessage {
     type Builder = LinkMessageBuilder<LinkUnspec>;
     let sized = |link: Builder| spec.mtu.into_iter().fold(link, Builder::mtu);
@@ -215,7 +216,7 @@ impl Inside {
     /// Connects to the namespace at `path`.
     ///
     /// # Errors
-    /// When it can't be entered.
+    /// Fails if the namespace can't be entered.
     pub async fn enter(path: &Path) -> Result<Self, LocalNetError> {
         netns::connect_in(path.to_owned()).await.map(Self)
     }
@@ -223,13 +224,13 @@ impl Inside {
     /// Whether the container has this interface.
     ///
     /// # Errors
-    /// The kernel does not answer.
+    /// Fails if a netlink request to the kernel fails.
     pub async fn has(&self, interface: &str) -> Result<bool, LocalNetError> {
         Ok(links::index_of(&self.0, interface).await?.is_some())
     }
 
-    /// Tells the neighbours of an interface that was attached with `announce` where its addresses
-    /// are.
+    /// Announces an interface's addresses to its neighbours. The interface must have been attached
+    /// with `announce`.
     ///
     /// # Errors
     /// When the kernel refuses.
@@ -241,10 +242,10 @@ impl Inside {
         self.0.link().set(same).execute().await.map_err(link_error("announce", interface))
     }
 
-    /// Adds a family's default route. Without a router, everything counts as a neighbour.
+    /// Adds a family's default route. Without a router, all destinations are treated as on-link.
     ///
     /// # Errors
-    /// When there is one already, or the interface is down.
+    /// Fails if a default route already exists, or the interface is down.
     pub async fn add_default_route(
         &self,
         ipv6: bool,

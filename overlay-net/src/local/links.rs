@@ -13,7 +13,8 @@ use std::{fs, io};
 
 /// Longest wait for a new link to carry packets.
 const CARRIER_MAX: Duration = Duration::from_secs(1);
-/// Pause between polls; Linux 6.8 and later bring the state up to date when queried.
+/// The polling interval for a link's state. Linux 6.8 and later update the state when it is
+/// queried.
 const CARRIER_PAUSE: Duration = Duration::from_millis(1);
 
 pub(crate) fn link_error(
@@ -66,8 +67,8 @@ impl Link {
         link
     }
 
-    /// Whether the instance with this tag made the link for a local network. The link group of a
-    /// veth is ignored, because it holds an address and not the instance's mark.
+    /// Whether the instance with this tag created the link for a local network. The link group of a
+    /// veth is ignored, because it contains an address rather than the instance's mark.
     pub(super) fn is_local(&self, tag: &InstanceTag) -> bool {
         tag.local_prefixes().iter().any(|prefix| self.name.starts_with(prefix))
             || (self.group == tag.link_group() && self.kind != Some(InfoKind::Veth))
@@ -100,9 +101,9 @@ pub(crate) async fn index_of(netlink: &Handle, name: &str) -> Result<Option<u32>
     Ok(find(netlink, name).await?.map(|link| link.index))
 }
 
-/// Waits until the host's end of a pair carries packets: the end that was set up first begins to do
-/// so in the background (the kernel's link watch, net/core/link_watch.c), and drops all packets
-/// until then.
+/// Waits until the host's end of a veth pair can carry packets. The end that was brought up first
+/// is activated in the background by the kernel's link watch (net/core/link_watch.c), and drops all
+/// packets until then.
 pub(crate) async fn until_it_carries(netlink: &Handle, name: &str) -> Result<(), LocalNetError> {
     let deadline = Instant::now() + CARRIER_MAX;
     loop {

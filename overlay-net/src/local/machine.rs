@@ -21,17 +21,17 @@ impl LocalNet {
     /// with IPv4.
     ///
     /// # Errors
-    /// The kernel does not answer.
+    /// Fails if a netlink request to the kernel fails.
     pub async fn is_ipv6_only(&self) -> Result<bool, LocalNetError> {
         Ok(lacks_ipv4_way_out() && self.machine_addresses().await?.iter().any(IpAddr::is_ipv6))
     }
 
-    /// The networks that the machine has routes to in its main table, local bridges among them: not
-    /// the default route, nothing that is valid on one link only, and nothing that an overlay has
-    /// made. Of too many, the largest are kept.
+    /// Returns the networks that the machine has routes to in its main table, including local
+    /// bridges. Excludes the default route, link-local networks, and anything that an overlay has
+    /// created. If there are too many, the largest are kept.
     ///
     /// # Errors
-    /// The kernel does not answer.
+    /// Fails if a netlink request to the kernel fails.
     pub async fn machine_networks(&self) -> Result<Vec<IpNet>, LocalNetError> {
         let all = links::all(&self.netlink).await?.into_iter();
         let overlay = all.filter(|link| link.is_overlay(&self.tag) || is_link_group(link.group));
@@ -43,10 +43,11 @@ impl LocalNet {
         Ok(networks)
     }
 
-    /// All such networks, but for those behind the links with these indexes.
+    /// Returns all networks that the machine has routes to, except those behind the links with
+    /// these indexes.
     ///
     /// # Errors
-    /// The kernel does not answer.
+    /// Fails if a netlink request to the kernel fails.
     pub async fn routed_networks(
         &self,
         except: &BTreeSet<u32>,
@@ -64,11 +65,11 @@ impl LocalNet {
         Ok(networks.into_iter().collect())
     }
 
-    /// The machine's addresses that others may see: not those that are valid on this machine or one
-    /// link only, nor those of the overlay.
+    /// Returns the machine's addresses that other machines may see. Excludes host-local and
+    /// link-local addresses, and those of the overlay.
     ///
     /// # Errors
-    /// The kernel does not answer.
+    /// Fails if a netlink request to the kernel fails.
     pub async fn machine_addresses(&self) -> Result<Vec<IpAddr>, LocalNetError> {
         let all = links::all(&self.netlink).await?.into_iter();
         let own = all.filter(|link| {

@@ -14,8 +14,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// service.
 const CLIENTS: &str = "without_metadata";
 
-/// Where clouds serve their metadata. The rest of 169.254.0.0/16 stays open, since it also has
-/// mirrors and disks.
+/// The addresses at which clouds serve their metadata. The rest of 169.254.0.0/16 stays open,
+/// because clouds also serve mirrors and disks there.
 const SERVERS: [IpAddr; 10] = [
     // Nearly all clouds.
     IpAddr::V4(Ipv4Addr::new(169, 254, 169, 254)),
@@ -42,9 +42,10 @@ pub(super) fn define_set(sets: &mut Sets, family: Family) {
     sets.define(CLIENTS, SetDefinition::of(family.key()));
 }
 
-/// Refuses TCP, so that a library that looks for credentials gives up at once. Some clouds serve
-/// DNS at the same address, and Azure's balancer checks published ports from it, so port 53 and
-/// replies pass.
+/// Adds the chain that blocks the metadata service. It rejects TCP connections, so that a library
+/// that looks for credentials gives up at once. Port 53 is allowed, because some clouds serve DNS
+/// at the same address. Replies are allowed, because Azure's load balancer checks published ports
+/// from that address.
 pub(super) fn add_chain(chains: &mut Chains, family: Family) {
     const DNS_PORT: u16 = 53;
     const DESTINATION_PORT: u32 = 2;

@@ -54,9 +54,10 @@ pub struct LocalNet {
     retired: Arc<Mutex<Vec<PathBuf>>>,
     /// Held while retired namespaces are unpinned.
     clearing: Arc<tokio::sync::Mutex<()>>,
-    /// The daemon has ended its work, and the names of its namespaces may belong to its successor.
+    /// Whether the daemon has shut down. The names of its namespaces may then belong to the next
+    /// daemon.
     is_closed: Arc<AtomicBool>,
-    /// `docker0` was there before this daemon, and stays after it.
+    /// Whether `docker0` existed before this daemon started, and so is kept after it stops.
     adopted_docker0: Arc<AtomicBool>,
 }
 
@@ -66,18 +67,18 @@ pub const RETIREMENT: Duration = Duration::from_millis(400);
 impl LocalNet {
     /// Opens the local networks of the network namespace that the calling thread is in.
     ///
-    /// Must be called within a tokio runtime. Touches nothing yet.
+    /// Must be called within a tokio runtime. Does not change the kernel yet.
     ///
     /// # Errors
-    /// When no netlink socket can be had.
+    /// Fails if no netlink socket can be opened.
     pub fn open(tag: InstanceTag) -> Result<Self, LocalNetError> {
         Self::with_policy(tag, HostPolicy::default())
     }
 
-    /// The same, with the daemon's settings.
+    /// Like `open`, but with the daemon's settings.
     ///
     /// # Errors
-    /// When no netlink socket can be had.
+    /// Fails if no netlink socket can be opened.
     pub fn with_policy(tag: InstanceTag, policy: HostPolicy) -> Result<Self, LocalNetError> {
         let netlink = netns::connect().map_err(|err| LocalNetError::Namespace {
             action: "open netlink in",
@@ -123,11 +124,11 @@ impl LocalNet {
         self.filter(move |filter| filter.start(bridges, containers)).await
     }
 
-    /// Puts a container's rules in place of its former ones. The cost does not grow with other
-    /// containers' rules.
+    /// Replaces a container's rules. The cost does not grow with the number of other containers'
+    /// rules.
     ///
     /// # Errors
-    /// When the packet filter refuses.
+    /// Fails if the packet filter rejects the change.
     pub async fn set_rules(
         &self,
         container: String,
@@ -136,11 +137,12 @@ impl LocalNet {
         self.filter(move |filter| filter.set_container(container, rules)).await
     }
 
-    /// Closes the cloud's metadata service to all [`ContainerRules::without_metadata`], or opens
-    /// it. Before [`Self::reconcile`], this only notes the choice.
+    /// Blocks or unblocks the cloud's metadata service for all addresses in
+    /// [`ContainerRules::without_metadata`]. Before [`Self::reconcile`] has run, this only records
+    /// the setting.
     ///
     /// # Errors
-    /// When the packet filter refuses. [`Self::check_and_repair`] then tries again.
+    /// Fails if the packet filter rejects the change. [`Self::check_and_repair`] then retries it.
     pub async fn close_metadata(&self, closed: bool) -> Result<(), LocalNetError> {
         self.filter(move |filter| filter.close_metadata(closed)).await
     }
@@ -159,7 +161,7 @@ impl LocalNet {
         TableWatch::new(FAMILY_IPV4, self.tag.table_name())
     }
 
-    /// This daemon's dealings with the host's firewall.
+    /// Returns the controller that keeps this daemon's rules in sync with the host's firewall.
     pub fn firewall(&self) -> FirewallController {
         self.firewall.clone()
     }
@@ -167,7 +169,7 @@ impl LocalNet {
     /// Makes a network namespace with its loopback up, pinned at `path`.
     ///
     /// # Errors
-    /// When the kernel refuses; nothing is left then.
+    /// Fails if the kernel rejects a request. Nothing is left behind in that case.
     pub async fn create_netns(&self, path: &Path) -> Result<(), LocalNetError> {
         if path.exists() {
             // The name may still belong to a retired namespace, if its container is started again.
@@ -176,8 +178,8 @@ impl LocalNet {
         netns::create(path.to_owned()).await
     }
 
-    /// Unpins the namespace at `path`; its links go with its last process. Harmless if it is not
-    /// there.
+    /// Unpins the namespace at `path`. Its links disappear when its last process exits. Does
+    /// nothing if there is no such namespace.
     ///
     /// # Errors
     /// When it can't be unmounted.
@@ -190,12 +192,12 @@ impl LocalNet {
     /// Unpins the namespace at `path` within [`RETIREMENT`], together with others that end
     /// meanwhile.
     ///
-    /// The kernel takes tens of milliseconds to clear a namespace with links away, and a container
-    /// that starts in that time would wait for it. Until then the namespace is dead, but its
-    /// address still answers: do not reassign it.
+    /// The kernel takes tens of milliseconds to tear down a namespace with links, and a container
+    /// that starts during that time would have to wait. Until it is unpinned, the namespace is
+    /// unused but its address still responds, so do not reassign the address.
     pub fn retire_netns(&self, path: &Path) {
-        // Only a name that exists is retired. Otherwise `create_netns` would not know to withdraw
-        // it.
+        // Only an existing path is retired. Otherwise `create_netns` would not know that it must
+        // cancel the retirement.
         if !path.exists() {
             return;
         }
@@ -221,9 +223,9 @@ impl LocalNet {
         });
     }
 
-    /// Unpins every retired namespace before the daemon ends. One that is retired afterwards stays
-    /// until the next start, because a timer could otherwise unpin the namespace that the next
-    /// engine has made under the same name.
+    /// Unpins every retired namespace before the daemon exits. A namespace that is retired after
+    /// this call stays until the next start. Otherwise, a timer could unpin a namespace that the
+    /// next engine has created under the same name.
     ///
     /// # Errors
     /// As [`Self::delete_retired`].
@@ -235,7 +237,7 @@ impl LocalNet {
     /// Unpins every retired namespace now.
     ///
     /// # Errors
-    /// The last failure; the others are unpinned all the same.
+    /// Returns the last failure. The other namespaces are still unpinned.
     pub async fn delete_retired(&self) -> Result<(), LocalNetError> {
         let _clearing = self.clearing.lock().await;
         let paths = std::mem::take(&mut *self.retired.lock());

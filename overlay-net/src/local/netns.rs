@@ -1,5 +1,6 @@
-//! Network namespaces, made and entered on throw-away threads: setns(2) and unshare(2) change one
-//! thread, and a thread that lives on must never be in a namespace other than the daemon's.
+//! Creates and enters network namespaces on short-lived threads. setns(2) and unshare(2) affect
+//! only the calling thread, and a long-lived thread must never be in a namespace other than the
+//! daemon's.
 
 use super::error::LocalNetError;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
@@ -27,7 +28,7 @@ pub(crate) async fn on_own_thread<T: Send + 'static>(
 /// Makes a network namespace with its loopback up, pinned by a bind mount at `path`.
 ///
 /// # Errors
-/// When the kernel refuses; nothing is left then.
+/// Fails if the kernel rejects a request. Nothing is left behind in that case.
 pub async fn create(path: PathBuf) -> Result<(), LocalNetError> {
     pin(path, None).await
 }
@@ -94,8 +95,8 @@ pub async fn delete(path: PathBuf) -> Result<(), LocalNetError> {
     delete_all(vec![path]).await
 }
 
-/// Unpins namespaces at once: the kernel cleans up namespaces that die together in one batch, and
-/// holds the lock that every change of a link needs only once for all of them.
+/// Unpins several namespaces together. The kernel cleans up namespaces that die together in one
+/// batch. It then takes the lock that every link change needs only once for all of them.
 pub(super) async fn delete_all(paths: Vec<PathBuf>) -> Result<(), LocalNetError> {
     let unpin = |path: &PathBuf| {
         match umount2(path, MntFlags::MNT_DETACH) {
@@ -139,7 +140,8 @@ pub async fn connect_in(path: PathBuf) -> Result<rtnetlink::Handle, LocalNetErro
     .map_err(|err| LocalNetError::Namespace { action: "enter", path, err })
 }
 
-/// A TCP socket of the namespace at `path`. Whatever it connects to, it does so from in there.
+/// Creates a TCP socket in the namespace at `path`. Its connection originates from inside that
+/// namespace.
 ///
 /// # Errors
 /// When the namespace can't be entered.

@@ -15,13 +15,13 @@ pub struct HostPolicy {
     /// Neither isolate nor masquerade IPv4.
     pub unfiltered_ipv4: bool,
     pub unfiltered_ipv6: bool,
-    /// Published ports also answer at the containers' own addresses.
+    /// Whether published ports are also reachable at the containers' own addresses.
     pub direct_routing: bool,
     /// Mark and mask of packets that may enter every bridge.
     pub accept_mark: Option<(u32, u32)>,
     /// Let the traffic of containers and of other nodes through the host's firewall.
     pub manage_firewall: bool,
-    /// Published ports answer whatever the firewall's input rules say.
+    /// Whether published ports are reachable regardless of the firewall's input rules.
     pub open_published_ports: bool,
 }
 
@@ -50,7 +50,7 @@ pub struct BridgeSubnet {
     pub source: Option<IpAddr>,
 }
 
-/// A bridge. One that somebody else made is used, but never removed.
+/// A bridge. If something other than this daemon created it, it is used but never removed.
 #[derive(Debug, Clone, Default)]
 pub struct BridgeSpec {
     pub name: String,
@@ -61,9 +61,9 @@ pub struct BridgeSpec {
     pub internal: bool,
     /// Whether the bridge's containers are isolated from each other.
     pub apart: bool,
-    /// Hide the containers behind the host's address when they leave the bridge.
+    /// Whether containers' traffic that leaves the bridge is masqueraded behind the host's address.
     pub masquerade: bool,
-    /// Links from which published ports answer at the containers' own addresses.
+    /// The links from which published ports are reachable at the containers' own addresses.
     pub trusted: Vec<String>,
     /// Whether the bridge's daemon can choose another subnet. Other daemons may then remove the
     /// bridge while it is empty and its daemon is down.
@@ -118,7 +118,7 @@ pub const fn mac_of(address: Ipv4Addr) -> [u8; 6] {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PortPublish {
     pub transport: Transport,
-    /// An unspecified address stands for all.
+    /// The host's address and port. An unspecified address means all addresses.
     pub host: SocketAddr,
     pub target: SocketAddr,
 }
@@ -141,7 +141,7 @@ pub struct ContainerRules {
     /// Pairs of the container's address and a neighbour's port that it may reach although the
     /// bridge isolates them.
     pub links: Vec<(Ipv4Addr, Transport, SocketAddr)>,
-    /// The container's addresses, if it is to be kept from the cloud's metadata service while that
-    /// is closed.
+    /// The container's addresses, if it must not reach the cloud's metadata service while that
+    /// service is blocked.
     pub without_metadata: Vec<IpAddr>,
 }

@@ -1,7 +1,8 @@
 //! Reserves a host port while NAT serves it, so that no other process can bind it.
 //!
-//! NAT takes packets before any socket sees them, so two owners of one port would go unnoticed. A
-//! bound socket that never listens makes the kernel refuse any other bind with EADDRINUSE.
+//! NAT redirects packets before any socket sees them, so a conflict between two owners of one port
+//! would go unnoticed. A bound socket that never listens makes the kernel refuse any other bind
+//! with EADDRINUSE.
 
 use super::error::LocalNetError;
 use super::firewall::ListenPort;
@@ -40,8 +41,8 @@ struct Held {
 }
 
 impl HostPorts {
-    /// Takes the first port of the range that is free at all addresses; with `(0, 0)`, any. A host
-    /// port already held for the same container port counts as free.
+    /// Reserves the first port in the range that is free on all addresses. The range `(0, 0)` means
+    /// any port. A host port that is already reserved for the same container port counts as free.
     ///
     /// # Errors
     /// [`LocalNetError::PortTaken`] says what is using the port.
@@ -60,8 +61,8 @@ impl HostPorts {
         self.take_one(request, last)
     }
 
-    /// Records a port of a container that predates this daemon. It keeps the port even if another
-    /// process has bound it.
+    /// Records a port of a container that was started before this daemon. The container keeps the
+    /// port even if another process has bound it.
     pub fn adopt(&mut self, request: &PortRequest<'_>, port: u16) {
         for address in request.addresses {
             let socket = hold(request.transport, (*address, port).into())
@@ -143,7 +144,8 @@ fn held(request: &PortRequest<'_>, address: IpAddr, socket: Option<OwnedFd>) -> 
     }
 }
 
-/// Binds without listening: a packet that slips past NAT gets a reset, not a backlog.
+/// Binds without listening, so that a packet that bypasses NAT gets a reset instead of being queued
+/// in a backlog.
 fn hold(transport: Transport, at: SocketAddr) -> io::Result<(u16, Option<OwnedFd>)> {
     let socket = match bind_socket(transport, at, true, false) {
         // Connections of the port's former owner may still be in TIME_WAIT, and must not keep us
@@ -153,9 +155,9 @@ fn hold(transport: Transport, at: SocketAddr) -> io::Result<(u16, Option<OwnedFd
         }
         other => other?,
     };
-    // Two sockets with SO_REUSEADDR may be bound as long as neither listens. One that we keep must
-    // be exclusive. One that netd takes over must not be: a child between fork and exec may have a
-    // copy of it.
+    // Two sockets with SO_REUSEADDR may be bound to one port as long as neither listens. A socket
+    // that we keep must be exclusive. A socket whose port netd takes over must not be, because a
+    // child process between fork and exec may still have a copy of it.
     let proxied = at.is_ipv6() && transport != Transport::Sctp;
     setsockopt(&socket, sockopt::ReuseAddr, &proxied)?;
     let socket = TcpListener::from(socket);

@@ -1,5 +1,5 @@
-//! NAT and isolation of local networks: pure, from bridges and containers to the table of one
-//! family.
+//! NAT and isolation of local networks. Pure functions that compute one family's nftables table
+//! from the bridges and containers.
 //!
 //! Rules change only with bridges. Published ports are elements of maps, so publishing one is one
 //! small message.
@@ -108,7 +108,7 @@ pub(super) fn table(family: Family, policy: &HostPolicy, bridges: &[BridgeSpec])
                 [Side::Destination, Side::Source]
                     .map(|side| from().within(side, LOOPBACK).ends(PacketVerdict::Drop)),
             );
-            // A container could not send its answer to the host's 127.0.0.1, so that source address
+            // A container could not send its reply to the host's 127.0.0.1, so that source address
             // is masqueraded.
             hide.push(
                 Rule::default().output_is(&bridge.name).within(Side::Source, LOOPBACK).masquerade(),
@@ -167,8 +167,8 @@ fn fallback_rule(bridge: &BridgeSpec) -> Option<Rule> {
 fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {
     let spare = |side, net| Rule::default().within(side, net).ends(PacketVerdict::Accept);
     let mut rules = match family {
-        // Another machine can send packets to our 127.0.0.1. The kernel drops them only if that
-        // stays their destination, so they are not translated.
+        // Another machine can send packets addressed to our 127.0.0.1. The kernel drops them only
+        // if their destination is unchanged, so they are not translated.
         Family::V4 if hook == ChainHook::Prerouting => vec![spare(Side::Destination, LOOPBACK)],
         Family::V4 => Vec::new(),
         // Packets to `::1` or from a link-local address can't be routed to a container, so they are
@@ -190,8 +190,8 @@ fn publishing_rules(family: Family, hook: ChainHook) -> Vec<Rule> {
     rules
 }
 
-/// Rules that keep the isolated containers of a bridge from reaching each other with the host as
-/// their router.
+/// Rules that prevent the isolated containers on a bridge from reaching each other by routing
+/// through the host.
 fn detour_rules(family: Family, bridge: &BridgeSpec) -> Vec<Rule> {
     let back = || Rule::default().input_is(&bridge.name).output_is(&bridge.name);
     let mut rules = vec![back().destination_was_changed().ends(PacketVerdict::Accept)];

@@ -13,11 +13,12 @@ const CONF: &str = "/proc/sys/net/ipv4/conf";
 const CONF_IPV6: &str = "/proc/sys/net/ipv6/conf";
 const RESERVED_PORTS: &str = "/proc/sys/net/ipv4/ip_local_reserved_ports";
 
-/// Keeps the kernel from giving these ports to a socket that asks for any port. Ports that are
-/// reserved stay so.
+/// Prevents the kernel from assigning these ports as ephemeral ports. Ports that are already
+/// reserved stay reserved.
 ///
-/// The mesh binds its ports only once the node has heard from the managers. By then the daemon has
-/// sockets that it keeps for good, so it calls this before it opens the first.
+/// The mesh binds its ports only after the node has heard from the managers. By then the daemon has
+/// opened long-lived sockets that could have taken those ports, so it calls this before opening its
+/// first socket.
 ///
 /// # Errors
 /// When `net.ipv4.ip_local_reserved_ports` can't be read or written.
@@ -29,8 +30,8 @@ pub fn reserve_ports(ports: impl IntoIterator<Item = u16>) -> Result<(), LocalNe
     write_setting(RESERVED_PORTS, &Vec::from_iter(all).join(","))
 }
 
-/// Turns on forwarding, and moves reverse path filtering from the whole host to its single
-/// interfaces.
+/// Turns on forwarding, and replaces the host-wide reverse path filtering setting with
+/// per-interface settings.
 pub(crate) fn prepare_host(ipv6: bool) -> Result<(), LocalNetError> {
     write_setting("/proc/sys/net/ipv4/ip_forward", "1")?;
     move_source_filter()?;
@@ -40,8 +41,8 @@ pub(crate) fn prepare_host(ipv6: bool) -> Result<(), LocalNetError> {
     Ok(())
 }
 
-/// Turns off reverse path filtering on the tunnel: it delivers packets of clients that no route
-/// reaches through it.
+/// Turns off reverse path filtering on the tunnel, because the tunnel delivers packets from clients
+/// that have no return route through it.
 pub(crate) fn prepare_tunnel(name: &str) -> Result<(), LocalNetError> {
     write_setting(&format!("{CONF}/{name}/rp_filter"), "0")?;
     accept_loopback_answers(name)
@@ -72,9 +73,9 @@ fn interfaces(conf: &str) -> Result<Vec<String>, LocalNetError> {
     Ok(names)
 }
 
-/// The kernel takes the stricter of an interface's `rp_filter` and that of `all`, so `all` must be
-/// open for the tunnel to be. The old value of `all` moves to each interface, and to `default` for
-/// future ones.
+/// The kernel uses the stricter of an interface's `rp_filter` and that of `all`, so filtering must
+/// be off for `all` to be off for the tunnel. The old value of `all` is copied to each interface,
+/// and to `default` for future interfaces.
 fn move_source_filter() -> Result<(), LocalNetError> {
     let all = format!("{CONF}/all/rp_filter");
     let strict = read(&all)?;
@@ -92,8 +93,8 @@ fn move_source_filter() -> Result<(), LocalNetError> {
     write_setting(&all, "0")
 }
 
-/// Turns on IPv6 forwarding. An interface then ignores router advertisements unless its `accept_ra`
-/// is `2`, so that is set where they are accepted now.
+/// Turns on IPv6 forwarding. With forwarding on, an interface ignores router advertisements unless
+/// its `accept_ra` is `2`. So that value is set on the interfaces that currently accept them.
 pub(crate) fn forward_ipv6() -> Result<(), LocalNetError> {
     let all = format!("{CONF_IPV6}/all/forwarding");
     if read(&all)? == "1" {

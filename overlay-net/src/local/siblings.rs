@@ -1,5 +1,5 @@
-//! Several daemons in one network namespace: they choose subnets in turn, and clean up after dead
-//! daemons.
+//! Coordinates several daemons in one network namespace: they choose subnets one at a time, and
+//! clean up after dead daemons.
 //!
 //! They share no file. A bridge's alias names its daemon and that daemon's data root.
 
@@ -44,8 +44,8 @@ impl Presence {
     }
 }
 
-/// The byte that a tag locks. If two tags share a byte, an abandoned bridge is merely removed
-/// later.
+/// Returns the lock on the byte that represents a tag. If two tags share a byte, the only effect is
+/// that an abandoned bridge is removed later.
 fn byte_of(tag: &InstanceTag, kind: i32) -> libc::flock {
     let number = tag.as_str().bytes().fold(0, |number, byte| (number << 7) | i64::from(byte));
     libc::flock {
@@ -65,7 +65,8 @@ pub(crate) fn is_down(tag: &InstanceTag) -> bool {
 }
 
 impl Turn {
-    /// Waits for the other daemons. The lock is on the network namespace itself.
+    /// Acquires the lock, waiting for other daemons to release it. The lock is on the network
+    /// namespace itself.
     pub async fn take() -> Self {
         let deadline = Instant::now() + TURN_WAIT_MAX;
         while Instant::now() < deadline {

@@ -16,13 +16,13 @@ use crate::nft::{
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-// nftables can't compare two registers, but it can look a pair up. These sets hold the matching
-// pairs of group and address, one hexadecimal digit at a time.
+// nftables can't compare two registers, but it can look up a pair of values in a set. These sets
+// contain the matching pairs of link group and address, one hexadecimal digit at a time.
 const OWN_IP: &str = "own_ip";
 const OWN_MAC: &str = "own_mac";
 /// Link . hardware address → the link's own chain.
 const SENDERS: &str = "senders";
-// The types must be these, or `nft` could not load a ruleset that it has saved.
+// These exact types are required, or `nft` could not reload a ruleset that it has saved.
 const GROUP: (u32, u32) = (35, 4);
 const MAC: (u32, u32) = (9, 6);
 const LINK_NAME: (u32, u32) = (41, 16);
@@ -35,8 +35,9 @@ const IPV6: [u8; 2] = [0x86, 0xdd];
 const PROTOCOLS: [([u8; 2], u32); 2] = [(IPV4, 12), (ARP, 14)];
 const MAC_PREFIX: [u8; 2] = [0x02, 0x42];
 
-/// The link group for a link whose source addresses are checked: the container's IPv4 address.
-/// Without one it is the broadcast address, from which nobody accepts packets.
+/// Returns the link group for a link whose source addresses are checked, which is the container's
+/// IPv4 address. If the container has none, the broadcast address is used, because nothing accepts
+/// packets from that address.
 pub(super) fn link_group(address: Option<IpAddr>) -> u32 {
     match address {
         Some(IpAddr::V4(address)) => u32::from_ne_bytes(address.octets()),

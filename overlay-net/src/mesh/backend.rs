@@ -20,8 +20,8 @@ impl Backend {
         if options.choice == WireGuardChoice::Userspace {
             return Ok(userspace());
         }
-        // A device that netd holds must not be taken from it: it carries traffic while the daemon
-        // starts again.
+        // An existing device in netd must not be replaced, because it carries traffic while the
+        // daemon restarts.
         if options.choice == WireGuardChoice::Auto
             && KernelDevice::is_of_another_kind(name).await.map_err(MeshError::kernel("make"))?
         {

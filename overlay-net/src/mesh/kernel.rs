@@ -61,13 +61,13 @@ impl KernelError {
 pub(super) struct KernelDevice {
     name: String,
     configured: BTreeMap<NodeId, DevicePeer>,
-    /// Nodes that use their next key already.
+    /// The nodes that already use their next key.
     moved: BTreeSet<NodeId>,
     handshakes: Handshakes,
 }
 
-/// The ages of the peers' last handshakes. The kernel dates them by the wall clock, so after a jump
-/// of that clock every session would seem to be over.
+/// The ages of the peers' last handshakes. The kernel timestamps handshakes with the wall clock, so
+/// after a clock jump every session would seem to have expired.
 #[derive(Debug, Default)]
 struct Handshakes {
     /// For each peer's key, the kernel's timestamp of the last handshake, and that handshake's age
@@ -97,8 +97,8 @@ impl Handshakes {
 }
 
 impl KernelDevice {
-    /// Whether there is a link of that name that is not the kernel's WireGuard: the userspace
-    /// device's.
+    /// Whether a link with this name exists but is not a kernel WireGuard device, which means that
+    /// it is the userspace device.
     pub(super) async fn is_of_another_kind(name: &str) -> Result<bool, KernelError> {
         let netlink = crate::local::connect().map_err(KernelError::Socket)?;
         let found = crate::local::links::index_of(&netlink, name).await;
@@ -106,7 +106,8 @@ impl KernelDevice {
         Ok(there && wireguard_call(name.to_owned(), read_device).await.is_err())
     }
 
-    /// Makes the link if it is not there. `is_absent` of the error says that there is no WireGuard.
+    /// Creates the link if it does not exist. If the kernel has no WireGuard, the error's
+    /// `is_absent` returns true.
     pub(super) async fn open(name: &str) -> Result<Self, KernelError> {
         let failed = |err| KernelError::Link { action: "create", name: name.to_owned(), err };
         let netlink = crate::local::connect().map_err(KernelError::Socket)?;
@@ -155,8 +156,8 @@ impl KernelDevice {
             wanted.remove(node);
         }
         wanted.extend(update.set);
-        // The device may be an earlier daemon's. Its state for wanted peers, especially their
-        // sessions, is kept.
+        // The device may have been configured by an earlier daemon. Its state for the desired
+        // peers, especially their sessions, is kept.
         let found = if update.complete { Some(self.read().await?.peers) } else { None };
         let changes = self.changes_to(&wanted, found.as_ref());
         self.write(changes).await?;
@@ -172,8 +173,8 @@ impl KernelDevice {
         found: Option<&BTreeMap<[u8; 32], ReadPeer>>,
     ) -> Vec<([u8; 32], Change)> {
         let before = by_key(&self.configured, &self.moved);
-        // A node leaves `moved` when its keys change, as when its next key has become the key in
-        // use.
+        // A node is removed from `moved` when its keys change, for example when its next key has
+        // become its current key.
         let configured = &self.configured;
         self.moved.retain(|node| {
             let keys = |peer: &DevicePeer| (peer.public_key, peer.next_key);
@@ -218,7 +219,7 @@ impl KernelDevice {
         Ok(DeviceStatus { peers: peers.collect(), drops: self.drops().await? })
     }
 
-    /// Gives the addresses of a node to its next key once there was a handshake by it.
+    /// Moves a node's allowed IPs to its next key once a handshake with that key has succeeded.
     async fn follow_keys(
         &mut self,
         read: &BTreeMap<[u8; 32], ReadPeer>,
@@ -266,7 +267,7 @@ impl KernelDevice {
     }
 }
 
-/// Nodes that have answered by their next key.
+/// Returns the nodes that have responded using their next key.
 fn moved_to_next_key(
     peers: &BTreeMap<NodeId, DevicePeer>,
     found: &BTreeMap<[u8; 32], ReadPeer>,
@@ -304,8 +305,8 @@ fn changes_of_unknown(
     let mut changes = Vec::new();
     for (key, peer) in after {
         let found = found.get(&key);
-        // A peer that has had a handshake keeps its endpoint, because the address that it has
-        // answered from is better than the first one in the plan.
+        // A peer that has completed a handshake keeps its endpoint, because the address that it
+        // responded from is better than the first address in the plan.
         let endpoint =
             found.is_none_or(|found| found.handshake.is_none() && found.endpoint != peer.endpoint);
         let same = found.is_some_and(|found| {
@@ -319,8 +320,8 @@ fn changes_of_unknown(
     changes
 }
 
-/// Removes the peers and addresses that `after` lacks. These changes come last, so an address that
-/// moves to another peer always has one.
+/// Removes the peers and addresses that `after` lacks. These changes are applied last, so that an
+/// address that moves to another peer is never without a peer.
 fn removals<'a>(
     before: impl Iterator<Item = (&'a [u8; 32], &'a BTreeSet<IpNet>)>,
     after: &BTreeMap<[u8; 32], KeyPeer>,
@@ -344,7 +345,8 @@ fn removals<'a>(
     changes
 }
 
-/// The peers as the kernel sees them: one per key, addresses at the key in use.
+/// Returns the peers as the kernel sees them: one entry per key, with a node's addresses assigned
+/// to the key in use.
 fn by_key(
     peers: &BTreeMap<NodeId, DevicePeer>,
     moved: &BTreeSet<NodeId>,
@@ -357,8 +359,8 @@ fn by_key(
             let in_use = key == active;
             let entry = KeyPeer {
                 endpoint: peer.endpoint,
-                // Both keys get keepalives. If both ends change keys at the same time, neither
-                // answers to the old one.
+                // Both keys get keepalives, because if both ends change keys at the same time,
+                // neither responds to its old key.
                 keepalive_s: peer.keepalive_s.unwrap_or(0),
                 allowed: if in_use { peer.allowed.clone() } else { BTreeSet::new() },
             };
@@ -387,7 +389,7 @@ async fn delete_link(netlink: &rtnetlink::Handle, name: &str) -> Result<(), Kern
     netlink.link().del(link.header.index).execute().await.map_err(failed)
 }
 
-/// Runs a conversation with the kernel on a thread that may block.
+/// Runs a netlink exchange with the kernel on a thread that may block.
 async fn wireguard_call<T: Send + 'static>(
     name: String,
     work: impl FnOnce(&str) -> io::Result<T> + Send + 'static,

@@ -36,7 +36,7 @@ pub enum KeyError {
     Random,
 }
 
-/// The content of the key file. Later forms are appended.
+/// The versioned content of the key file. New format versions are appended as variants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 enum KeyFile {
     V1(KeyRecord),
@@ -52,8 +52,8 @@ pub(super) struct KeyRecord {
     pub(super) port: u16,
 }
 
-/// Deletes the keys: a machine that joins again is another node, and has others. `dir` is where the
-/// mesh keeps them.
+/// Deletes the keys from `dir`, the mesh's key directory. A machine that joins again is a new node,
+/// and gets new keys.
 ///
 /// # Errors
 /// When the file can't be removed.
@@ -82,8 +82,8 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Reads the file. One that is missing or does not match its checksum gets a new key, which the
-    /// peers then learn.
+    /// Reads the key file. If it is missing or does not match its checksum, a new key is generated,
+    /// which the peers then learn.
     pub(super) fn load(dir: &Path) -> Result<Self, KeyError> {
         let path = dir.join(FILE);
         match state::parse(&path, codec::decode::<KeyFile>) {

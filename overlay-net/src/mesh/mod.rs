@@ -31,7 +31,7 @@ use worker::{Message, Worker};
 /// Messages that may wait for the mesh's worker.
 const MESSAGES_MAX: usize = 64;
 
-/// The mesh of one node. Cheap to clone; the device stays when the last clone is gone.
+/// The mesh of one node. Cheap to clone. The device remains after the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct Mesh {
     messages: mpsc::Sender<Message>,
@@ -41,11 +41,11 @@ pub struct Mesh {
 }
 
 impl Mesh {
-    /// Makes or reads the key, and makes the device or takes up the one that is there. It is up
-    /// afterwards, with the peers that it had.
+    /// Generates or reads the key, and creates the device or adopts the existing one. Afterwards
+    /// the device is up, with the peers that it had before.
     ///
     /// # Errors
-    /// When keys or device can't be had.
+    /// Fails if the keys or the device can't be set up.
     pub async fn start(options: MeshOptions) -> Result<Self, MeshError> {
         let device = device_name(&options.instance);
         let (worker, description, made) = Worker::start(options).await?;
@@ -59,13 +59,13 @@ impl Mesh {
         &self.device
     }
 
-    /// The node's WireGuard as its peers must know it, and every change of it.
+    /// Watches this node's WireGuard settings that its peers need to know.
     pub fn description(&self) -> watch::Receiver<WireGuardDescription> {
         self.description.clone()
     }
 
-    /// A number that grows whenever the device may have been recreated, and then has neither
-    /// addresses nor routes.
+    /// Watches a counter that increases whenever the device may have been recreated. A recreated
+    /// device has neither addresses nor routes.
     pub fn device_made(&self) -> watch::Receiver<u64> {
         self.made.clone()
     }
@@ -73,12 +73,14 @@ impl Mesh {
     /// Configures the device's peers from `plan`. They are in force when this returns.
     ///
     /// # Errors
-    /// When the device refuses. It is tried again every second.
+    /// Fails if the device rejects the configuration. The configuration is then retried every
+    /// second.
     pub async fn set_plan(&self, plan: MeshPlan) -> Result<(), MeshError> {
         self.ask(|answer| Message::Plan(plan, answer)).await?
     }
 
-    /// Every node with a live lease has applied `version`: a key that it announced may be used.
+    /// Reports that every node with a live lease has applied `version`, so a key that was announced
+    /// in that version may be used.
     pub async fn confirmed(&self, version: Version) {
         if self.messages.send(Message::Confirmed(version)).await.is_err() {
             tracing::debug!("the mesh was stopped");
@@ -88,7 +90,7 @@ impl Mesh {
     /// Makes a new key and announces it; it is used once every node knows it.
     ///
     /// # Errors
-    /// When it can't be kept.
+    /// Fails if the new key can't be saved.
     pub async fn rotate(&self) -> Result<(), MeshError> {
         self.ask(Message::Rotate).await?
     }

@@ -10,13 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-/// How long a peer is given to answer at one place before the next one is tried.
+/// How long to wait for a peer to respond at one address before trying the next address.
 pub(super) const CANDIDATE_GRACE: Duration = Duration::from_secs(5);
-/// How long a peer may be silent everywhere before its packets take the way over another node.
+/// How long a peer may be unreachable at all of its addresses before its packets are relayed
+/// through another node.
 pub(super) const RELAY_GRACE: Duration = Duration::from_secs(12);
-/// If this many bytes sent to a peer get no answer within `ANSWER_WITHIN`, they are not arriving:
-/// probes alone send more in a second or two. Packets that only keep a path open are not answered,
-/// and stay below it.
+/// If this many bytes sent to a peer get no response within `ANSWER_WITHIN`, they are assumed not
+/// to arrive. Probes alone send more than this in a second or two. Keepalive packets get no
+/// response, but stay below this threshold.
 const UNANSWERED_BYTES_MAX: u64 = 1_000;
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// A session older than this can't be used any more (REJECT_AFTER_TIME of WireGuard).
@@ -31,14 +32,15 @@ struct Search {
     at: usize,
     /// When the current candidate address was first tried.
     since: Instant,
-    /// When the peer was last heard of, or looked for the first time; `None`: it is reached.
+    /// When the peer was last heard from, or when the search for it began. `None` while the peer is
+    /// reachable.
     silent_since: Option<Instant>,
     last_received: LastReceived,
     relay: Option<NodeId>,
 }
 
 impl Search {
-    /// Goes on where the previous daemon was, as far as the plan still allows it.
+    /// Resumes the previous daemon's search state, as far as the plan still allows it.
     fn resume(&mut self, detour: Detour, plan: &MeshPlan, now: Instant) {
         let at = self.candidates.iter().position(|at| Some(*at) == detour.endpoint);
         self.at = at.unwrap_or(0);
@@ -46,8 +48,8 @@ impl Search {
         if plan.peers.get(&relay).is_some_and(|peer| peer.relay) {
             let long_ago = now.checked_sub(RELAY_GRACE).unwrap_or(now);
             self.silent_since = Some(long_ago);
-            // The saved byte counters are restored, or the old bytes of a session that has not
-            // expired yet would pass for an answer from the peer.
+            // The saved byte counters are restored. Otherwise, bytes received earlier in a session
+            // that has not expired yet would be mistaken for a response from the peer.
             self.last_received = LastReceived { at: long_ago, rx_bytes, tx_bytes };
             self.relay = Some(relay);
         }
@@ -73,7 +75,8 @@ struct LastReceived {
 }
 
 impl LastReceived {
-    /// Takes the device's counters; returns whether the peer is reachable by its direct path.
+    /// Updates the state from the device's counters. Returns whether the peer is reachable by its
+    /// direct path.
     fn follow(&mut self, peer: &DevicePeerStatus, now: Instant) -> bool {
         if peer.rx_bytes != self.rx_bytes || peer.tx_bytes < self.tx_bytes {
             let rx_bytes = peer.rx_bytes;
@@ -202,8 +205,9 @@ impl Paths {
     }
 }
 
-/// The node over which two nodes reach each other. Both ends choose alike, as long as both reach
-/// the same relays: the other end takes packets only from where it would send its own.
+/// Chooses the relay through which two nodes reach each other. Both ends choose the same relay, as
+/// long as both can reach the same relays. They must agree, because each end accepts packets only
+/// on the path by which it would send its own.
 fn relay_for(peer: NodeId, plan: &MeshPlan, alive: &BTreeSet<NodeId>) -> Option<NodeId> {
     plan.peers
         .iter()
@@ -217,8 +221,8 @@ pub(super) fn difference(
     configured: &BTreeMap<NodeId, DevicePeer>,
     wanted: &BTreeMap<NodeId, DevicePeer>,
 ) -> PeerUpdate {
-    // Of two peers with one key the device keeps only one. The other is set again when that one
-    // changes or goes.
+    // If two peers have the same key, the device keeps only one of them. The other is configured
+    // again when the kept peer changes or is removed.
     let keys = |peer: &DevicePeer| std::iter::once(peer.public_key).chain(peer.next_key);
     let changed = configured.iter().filter(|(node, peer)| wanted.get(node) != Some(peer));
     let released: BTreeSet<_> = changed.flat_map(|(_, peer)| keys(peer)).collect();

@@ -21,14 +21,15 @@ pub const MESH_MTU: u32 = 1_420;
 pub struct MeshOptions {
     /// Marks the device: see [`device_name`].
     pub instance: InstanceTag,
-    /// Where certificates and keys are; the mesh keeps `wireguard.key` there.
+    /// The directory for certificates and keys. The mesh stores `wireguard.key` there.
     pub certs_dir: PathBuf,
     pub choice: WireGuardChoice,
-    /// UDP port; 0: any, the same one after a restart if it is still free.
+    /// The UDP port. 0 means any port, and the same one is reused after a restart if it is still
+    /// free.
     pub port: u16,
     /// How many of the following ports may be tried if `port` is in use.
     pub spare_ports: u16,
-    /// At the start, `port` is tried first even if a spare one was used last.
+    /// Whether to try `port` first at startup, even if a spare port was used last time.
     pub forget_spare_port: bool,
     /// MTU of the device in bytes.
     pub mtu: u32,
@@ -48,7 +49,8 @@ pub fn device_name(instance: &InstanceTag) -> String {
 pub struct MeshPlan {
     /// The version of the network state that this plan was made from.
     pub version: Version,
-    /// The node itself, as the managers announce it to its peers; `None`: they do not know it yet.
+    /// This node's own keys, as the managers announce them to its peers. `None` if the managers do
+    /// not know them yet.
     pub own: Option<OwnKeys>,
     pub peers: BTreeMap<NodeId, MeshPeer>,
 }
@@ -66,7 +68,7 @@ pub struct OwnKeys {
 pub struct MeshPeer {
     /// Key in use.
     pub public_key: [u8; 32],
-    /// Key that will be in use next; packets by it are taken too.
+    /// The key that the peer will use next. Packets that use this key are accepted too.
     pub next_key: Option<[u8; 32]>,
     /// The addresses at which the peer may be reached, the likeliest first.
     pub endpoints: Vec<SocketAddr>,

@@ -14,9 +14,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
-/// Most addresses in one entry of a peer; an IPv6 address takes 40 bytes.
+/// The maximum number of addresses in one peer entry. An IPv6 address takes 40 bytes.
 const ALLOWED_PER_ENTRY_MAX: usize = 100;
-/// Most entries in one message: the attribute that holds them has a 16-bit length.
+/// The maximum number of entries in one message. The attribute that contains them has a 16-bit
+/// length.
 const ENTRIES_PER_MESSAGE_MAX: usize = 15;
 
 /// One key of a peer; the kernel identifies peers by key.
@@ -30,12 +31,13 @@ pub(super) struct KeyPeer {
 /// One update's change to a peer.
 pub(super) enum Change {
     Remove,
-    /// Takes its addresses from other peers, and keeps those that it has. The kernel could also
-    /// replace them all, but it drops the peer's packets meanwhile.
+    /// Adds addresses to the peer, moving them from other peers if necessary, and keeps its
+    /// existing addresses. The kernel could also replace all addresses at once, but it would drop
+    /// the peer's packets meanwhile.
     Set {
         peer: KeyPeer,
-        /// Whether to set the peer's endpoint. That is only done if it is new to the kernel, whose
-        /// own is otherwise more current.
+        /// Whether to set the peer's endpoint. It is set only if it is new to the kernel, because
+        /// otherwise the kernel's own endpoint is more current.
         endpoint: bool,
     },
 }
@@ -57,9 +59,9 @@ pub(super) fn write_peers(name: &str, changes: &[([u8; 32], Change)]) -> io::Res
     set_peers(name, changes.iter().flat_map(|(key, change)| entries_of(*key, change)).collect())
 }
 
-/// Starts a handshake with every peer. A changed key ends all sessions, and the kernel only starts
-/// one when it has something to send. That misses a peer that changed its key at the same time, and
-/// whose addresses are still on the old key.
+/// Starts a handshake with every peer. Changing the key ends all sessions, and the kernel starts a
+/// new session only when it has something to send. So it would miss a peer that changed its key at
+/// the same time, and whose addresses are still assigned to its old key.
 fn greet(name: &str, peers: &BTreeMap<[u8; 32], ReadPeer>) -> io::Result<()> {
     // Turning the keepalive on sends a packet at once.
     for is_on in [false, true] {
@@ -89,7 +91,8 @@ fn entry(key: [u8; 32], mut attributes: Vec<PeerAttribute>) -> WireguardPeer {
     WireguardPeer(attributes)
 }
 
-/// A change of one peer as entries, several if it has very many addresses.
+/// Converts a change to one peer into netlink entries. A peer with very many addresses needs
+/// several entries.
 fn entries_of(key: [u8; 32], change: &Change) -> Vec<WireguardPeer> {
     let Change::Set { peer, endpoint } = change else {
         return vec![entry(key, vec![PeerAttribute::Flags(WireguardPeerFlags::RemoveMe)])];

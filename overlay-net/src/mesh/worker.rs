@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// How often peers are looked after.
+/// How often the peers are checked.
 const TICK: Duration = Duration::from_secs(1);
 /// How often peers are checked while one changes its key, if the device can't detect the switch by
 /// itself.
@@ -49,7 +49,7 @@ pub(super) struct Worker {
     paths: Paths,
     /// The peers configured on the device; `None` if it is unconfigured or its state is unknown.
     configured: Option<BTreeMap<NodeId, DevicePeer>>,
-    /// The first version of the state that announces the next key to the peers.
+    /// The first version of the network state that announces this node's next key to the peers.
     announced_in: Option<Version>,
     confirmed: Version,
     description: watch::Sender<WireGuardDescription>,
@@ -58,7 +58,8 @@ pub(super) struct Worker {
     left: bool,
     clock: ClockWatch,
     started: Instant,
-    /// The clock was set back, and the next key is not made yet.
+    /// Whether the clock was set back, and the new key that this requires has not been generated
+    /// yet.
     needs_key: bool,
 }
 
@@ -194,16 +195,17 @@ impl Worker {
         // The file is written first, so that a key that was used is never forgotten.
         self.keep_keys(Keys::switch).await?;
         let used = make_device(&mut self.backend, &self.options, &self.keys, false).await;
-        // The new key is announced only now. Peers that learn of it forget the old key, so they
-        // must first have received a packet with the new one.
+        // The new key is announced only at this point. Peers that learn of it discard the old key,
+        // so they must first have received a packet that uses the new key.
         self.describe();
         used?;
         tracing::info!("the node switched to its new WireGuard key");
         Ok(())
     }
 
-    /// Nodes that change their keys together take turns. In the kernel, two handshakes that cross
-    /// both fail, and the next attempt comes after 5 s.
+    /// Returns this node's time slot for changing its key, so that nodes that rotate together take
+    /// turns. In the kernel, two handshakes that cross each other both fail, and the next attempt
+    /// comes only after 5 s.
     fn switch_turn(&self) -> u32 {
         let own = self.keys.next_public_key();
         let peers = self.configured.iter().flatten();
@@ -295,10 +297,10 @@ impl Worker {
         }
     }
 
-    /// Changes the key after the wall clock was set back. The kernel dates each handshake by that
-    /// clock, and a peer ignores one that is older than the last from the same key. Two such nodes
-    /// would lose each other within three minutes. The userspace device counts on from its start,
-    /// so it needs no new key.
+    /// Rotates the key after the wall clock was set back. The kernel timestamps each handshake with
+    /// that clock, and a peer ignores a handshake that is older than the last one from the same
+    /// key. Two such nodes would lose their connection within three minutes. The userspace device's
+    /// timestamps count up from its start, so it needs no new key.
     async fn follow_clock(&mut self) -> Result<(), MeshError> {
         let jump = self.clock.look(SystemTime::now().into(), self.started.elapsed());
         if let Some(Jump::Back(step)) = jump.filter(|_| !self.backend.is_userspace()) {

@@ -18,13 +18,13 @@ use tokio::process::Command;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-/// Requests that may wait to be sent.
+/// The maximum number of requests queued for sending.
 const QUEUE_MAX: usize = 64;
-/// How long a request may take, with the wait for a new netd.
+/// The timeout of a request, including any wait for a new netd to start.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long netd may take to be ready.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause before netd is started again after it did not start, at first and at most.
+/// The initial and the maximum delay before netd is started again after a failed start.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 /// How long startup waits for a previous netd that is exiting.
@@ -94,10 +94,11 @@ pub struct Netd {
 }
 
 impl Netd {
-    /// Finds the running netd, or starts one. From then on one is kept running.
+    /// Connects to the running netd, or starts one. From then on, netd is restarted whenever it
+    /// exits.
     ///
     /// # Errors
-    /// When none can be started.
+    /// Fails if netd can't be started.
     pub async fn start(options: NetdOptions) -> Result<Self, NetdError> {
         let path = options.run_root.join(SOCKET);
         let connection = connect_or_spawn(&options).await?;
@@ -108,7 +109,7 @@ impl Netd {
         Ok(Self { calls, generation, path: Arc::new(path) })
     }
 
-    /// A number that grows with every netd that needs the full state again.
+    /// Watches a counter that increases each time a netd needs to be sent the full state again.
     pub fn generation(&self) -> watch::Receiver<u64> {
         self.generation.clone()
     }
@@ -118,10 +119,10 @@ impl Netd {
         &self.path
     }
 
-    /// Asks, and waits for the answer.
+    /// Sends a request, and waits for the reply.
     ///
     /// # Errors
-    /// When netd refuses, or ends meanwhile.
+    /// Fails if netd rejects the request, or exits before replying.
     pub async fn call(&self, request: NetdRequest) -> Result<NetdReply, NetdError> {
         let (answer, answered) = oneshot::channel();
         let asked = async {
@@ -147,10 +148,10 @@ impl Netd {
         }
     }
 
-    /// Ends the process, and the device with it.
+    /// Stops the netd process, which also removes its WireGuard device.
     ///
     /// # Errors
-    /// When it does not answer.
+    /// Fails if netd does not respond.
     pub async fn stop(&self) -> Result<(), NetdError> {
         match self.execute(NetdRequest::Stop).await {
             // netd exited before it could acknowledge the request.
@@ -264,7 +265,7 @@ async fn write(to: &mut OwnedWriteHalf, number: u64, body: NetdRequest) -> Resul
     protocol::send(to, &Frame { number, body }).await
 }
 
-/// A connection that both sides have agreed on, to a netd that runs or to a new one.
+/// Connects to the running netd or to a newly started one, and completes the protocol handshake.
 async fn connect_or_spawn(options: &NetdOptions) -> Result<UnixStream, NetdError> {
     // The engine and the overlay each keep a connection. Only one of them may start the process.
     static STARTING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
@@ -272,8 +273,8 @@ async fn connect_or_spawn(options: &NetdOptions) -> Result<UnixStream, NetdError
     let start = Instant::now();
     loop {
         match try_connect_or_spawn(options).await {
-            // A netd that is exiting answers no greeting, and still holds the lock that a new one
-            // needs.
+            // A netd that is exiting does not respond to the handshake, but still holds the lock
+            // that a new netd needs.
             Err(NetdError::Lost | NetdError::Talk { .. } | NetdError::NotReady { .. })
                 if start.elapsed() < EXIT_WAIT_MAX =>
             {
@@ -328,8 +329,8 @@ async fn greet(mut stream: UnixStream, path: &Path) -> Result<Greeted, NetdError
     })
 }
 
-/// Ends a netd of another protocol: the kernel identifies the process at the other end of the
-/// socket.
+/// Terminates a netd that speaks another protocol version. The kernel identifies the process at the
+/// other end of the socket.
 async fn end_other(mut stream: UnixStream, path: &Path) -> Result<(), NetdError> {
     let talk = |err: io::Error| NetdError::Talk { path: path.to_owned(), err: FrameError::Io(err) };
     let peer = stream.peer_cred().map_err(talk)?;
@@ -346,8 +347,8 @@ async fn end_other(mut stream: UnixStream, path: &Path) -> Result<(), NetdError>
     }
 }
 
-/// Starts a netd and waits until its socket is there. Its lifetime is independent of the daemon's:
-/// it has a session of its own, and tokio reaps it should it end before the daemon.
+/// Starts a netd and waits until its socket exists. Its lifetime is independent of the daemon's: it
+/// runs in its own session, and tokio reaps it if it exits before the daemon.
 async fn spawn(options: &NetdOptions) -> Result<(), NetdError> {
     let failed = |err| NetdError::Spawn { exe: options.exe.clone(), err };
     let log = options.run_root.join("netd.log");

@@ -13,14 +13,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Maximum number of times a push is restarted because netd was replaced.
 const PUSHES_MAX: usize = 5;
 
-/// The earliest versions of netd close the connection at an unknown request. After this many
-/// hang-ups in a row, requests that they may not know are no longer sent.
+/// The earliest versions of netd close the connection when they receive an unknown request. After
+/// this many consecutive disconnects, requests that those versions may not know are no longer sent.
 const HANG_UPS_MAX: usize = 3;
 
 /// A container that gets a resolver, and the name of its stack if it has one.
 pub type Resolver = (DnsContainer, Option<String>);
 
-/// The names of this node's containers, as netd answers them. Cheap to clone.
+/// A handle to the DNS names that netd serves to this node's containers. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct Names {
     netd: Netd,
@@ -40,8 +40,8 @@ struct Told {
 }
 
 impl Told {
-    /// What netd has and what it should have. If only some services have changed, both tables leave
-    /// the others out.
+    /// Returns netd's current table and the desired table. If only some services have changed, both
+    /// tables omit the unchanged services.
     fn tables(&self, state: &NetState, outlook: &Outlook<'_>) -> [DnsTable; 2] {
         let former = Outlook { suspects: &self.suspects, leased: self.leased, ..*outlook };
         let is_alike = (former.suspects, former.leased) == (outlook.suspects, outlook.leased);
@@ -57,8 +57,8 @@ impl Names {
         Self { netd, containers: Arc::default(), told: Arc::default(), hang_ups: Arc::default() }
     }
 
-    /// Makes netd answer from `state`. Sends the differences or, to a new netd, everything,
-    /// including containers.
+    /// Updates netd's DNS table to match `state`. Sends only the differences, except to a new netd,
+    /// which is sent everything, including the containers.
     ///
     /// # Errors
     /// When netd does not accept the update. Its state is then unknown, so the next update sends
@@ -105,7 +105,7 @@ impl Names {
     /// Gives a container its resolver, or updates it after the container's networks have changed.
     ///
     /// # Errors
-    /// When netd can't open it; the container has none then.
+    /// Fails if netd can't open the resolver. The container then has no resolver.
     pub async fn open(&self, resolver: Resolver) -> Result<(), NetdError> {
         let id = resolver.0.id;
         self.containers().insert(id, resolver.clone());
@@ -116,17 +116,18 @@ impl Names {
         opened
     }
 
-    /// Takes a container's resolver away; harmless if it has none.
+    /// Removes a container's resolver. Does nothing if it has none.
     ///
     /// # Errors
-    /// When netd does not answer. A netd that comes after it will not know the container.
+    /// Fails if netd does not respond. Even then, a later netd will not be told about the
+    /// container.
     pub async fn close(&self, id: ContainerId) -> Result<(), NetdError> {
         self.containers().remove(&id);
         self.netd.execute(NetdRequest::DnsClose(id)).await
     }
 
-    /// Makes exactly `running` the containers that have a resolver: once after a start of the
-    /// daemon.
+    /// Ensures that exactly the containers in `running` have a resolver. Called once after the
+    /// daemon starts.
     ///
     /// # Errors
     /// When netd does not answer.
@@ -155,8 +156,8 @@ impl Names {
         }
     }
 
-    /// Opens the resolvers of all known containers. A container whose namespace is gone is ending;
-    /// the others do not wait for it.
+    /// Opens the resolvers of all known containers. A container whose namespace is gone is exiting,
+    /// and does not delay the others.
     async fn open_all(&self) -> Result<(), NetdError> {
         let all: Vec<_> = self.containers().values().cloned().collect();
         for resolver in all {
@@ -187,16 +188,16 @@ impl Names {
         self.netd.execute(NetdRequest::DnsOpen(container)).await
     }
 
-    /// Sends a request that an older netd does not know. Such a netd must go on answering all other
-    /// names.
+    /// Sends a request that an older netd does not understand. Such a netd must still keep serving
+    /// all other names.
     async fn send_if_known(&self, request: NetdRequest) -> Result<(), NetdError> {
         if self.hang_ups.load(Ordering::Relaxed) >= HANG_UPS_MAX {
             return Ok(());
         }
         match self.netd.execute(request).await {
             Ok(()) => self.hang_ups.store(0, Ordering::Relaxed),
-            // If netd has really exited, the next one gets the whole state again. One that keeps
-            // hanging up is too old for the request.
+            // If netd has really exited, the next netd is sent the whole state again. A netd that
+            // keeps closing the connection is too old for the request.
             Err(NetdError::Lost) => {
                 if self.hang_ups.fetch_add(1, Ordering::Relaxed) + 1 == HANG_UPS_MAX {
                     tracing::warn!(

@@ -1,5 +1,5 @@
-//! The engine's side of netd: keeps it in line with what local containers need, also after either
-//! was killed.
+//! The engine's connection to netd. Keeps netd in sync with what local containers need, even after
+//! either process was killed.
 
 use super::client::{Netd, NetdError, NetdOptions};
 use super::protocol::{LocalNeeds, NetdRequest};
@@ -26,7 +26,7 @@ impl LocalFeed {
         Arc::new(Self { options, wanted: Mutex::default(), netd: RwLock::default() })
     }
 
-    /// Takes the running containers, once after a start of the daemon.
+    /// Registers the running containers. Called once after the daemon starts.
     ///
     /// # Errors
     /// When netd does not start.
@@ -119,7 +119,7 @@ impl LocalFeed {
     }
 }
 
-/// Tells each new netd everything. Ends with the connection.
+/// Sends the full state to each new netd. Returns when the connection is closed.
 async fn follow(feed: Weak<LocalFeed>, mut generation: watch::Receiver<u64>) {
     while generation.changed().await.is_ok() {
         let Some(feed) = feed.upgrade() else { return };

@@ -1,4 +1,4 @@
-//! The process: one lock, one socket, one thread for control and one for packets.
+//! The netd process. It has one lock, one socket, a control thread and a packet thread.
 
 use super::server::Server;
 use super::{LOCK, READY_LINE, SOCKET};
@@ -21,7 +21,7 @@ pub struct NetdArgs {
     pub run_root: PathBuf,
 }
 
-/// Why the process ended at once.
+/// Why netd failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum NetdMainError {
     /// Another netd is already running.
@@ -118,7 +118,8 @@ async fn serve(run_root: &Path) -> Result<(), NetdMainError> {
     }
 }
 
-/// Notifies the waiting daemon, then releases its pipe, which may have no reader later.
+/// Tells the waiting daemon that netd is ready, then closes the pipe to the daemon, because that
+/// pipe may have no reader later.
 fn say_ready() -> io::Result<()> {
     let mut stdout = io::stdout();
     stdout.write_all(READY_LINE)?;
@@ -128,8 +129,8 @@ fn say_ready() -> io::Result<()> {
     Ok(())
 }
 
-/// Returns when the socket at `path` is no longer the one that was created, which makes this
-/// process unreachable for good.
+/// Returns when the socket at `path` is no longer the one that this process created, which makes
+/// the process permanently unreachable.
 async fn gone(path: &Path, inode: u64) {
     let mut beat = tokio::time::interval(WATCH_PERIOD);
     loop {

@@ -51,7 +51,7 @@ pub(super) struct Welcome {
 /// One request or its answer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Frame<T> {
-    /// Which request; an answer carries the number of its request.
+    /// The request's number. A reply carries the number of its request.
     pub number: u64,
     pub body: T,
 }
@@ -59,7 +59,7 @@ pub(super) struct Frame<T> {
 /// A request from the daemon. Requests that configure are idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetdRequest {
-    /// The WireGuard device must be there, with these settings. Its peers stay.
+    /// Ensures that the WireGuard device exists with these settings. Its peers are kept.
     Device(DeviceSpec),
     Peers(PeerUpdate),
     /// Queries the device's status.
@@ -79,20 +79,20 @@ pub enum NetdRequest {
     /// Sets the address at which other nodes' probes are answered. With `None`, they are not
     /// answered.
     Responder(Option<Ipv4Addr>),
-    /// These ports of the host are kept for the cluster, and no others.
+    /// Reserves exactly these host ports for the cluster.
     Ports(PortClaims),
-    /// The process ends, and takes the device with it. While it serves the engine, it only forgets
-    /// the cluster.
+    /// Makes netd exit, which also removes the device. If netd is still serving the engine, it
+    /// keeps running and only discards the cluster's state.
     Stop,
     /// Replaces the engine's needs for a container.
     Local(ContainerId, LocalNeeds),
-    /// The engine needs nothing for any container except these.
+    /// Discards the engine's needs for all containers except these.
     LocalOnly(Vec<ContainerId>),
-    /// The stacks and host names of services. It comes before the [`Self::DnsTable`] with their
-    /// other names.
+    /// Updates the stacks and host names of services. It is sent before the [`Self::DnsTable`] that
+    /// contains those services' other names.
     DnsServices(DnsServiceUpdate),
-    /// The stack of a container. It comes before its [`Self::DnsOpen`], and holds until its
-    /// [`Self::DnsClose`].
+    /// Sets a container's stack. It is sent before the container's [`Self::DnsOpen`], and applies
+    /// until its [`Self::DnsClose`].
     DnsStack(ContainerId, String),
 }
 
@@ -132,7 +132,7 @@ pub enum NetdReply {
 pub struct Refusal {
     /// The whole chain of causes.
     pub reason: String,
-    /// The kernel's error number, if it was the kernel.
+    /// The errno, if the error came from the kernel.
     pub errno: Option<i32>,
 }
 
@@ -181,8 +181,8 @@ pub struct DevicePeer {
     pub public_key: [u8; 32],
     /// The peer's next key. Packets that use it are accepted too.
     pub next_key: Option<[u8; 32]>,
-    /// The address at which to try the peer, unless the device has heard it elsewhere since. `None`
-    /// waits for the peer.
+    /// The address at which to try the peer, unless the device has since received its packets from
+    /// another address. With `None`, the device waits for the peer to make contact.
     pub endpoint: Option<SocketAddr>,
     /// The addresses that are routed to the peer.
     pub allowed: BTreeSet<IpNet>,
@@ -256,7 +256,7 @@ pub(super) async fn send<T: Serialize>(
     to.write_all(&bytes).await.map_err(FrameError::Io)
 }
 
-/// Receives one value; `None` at the end of the connection. Not to be cancelled halfway.
+/// Receives one value, or returns `None` at the end of the connection. Not cancel-safe.
 ///
 /// # Errors
 /// When the connection breaks, or the other side sends an undecodable message.

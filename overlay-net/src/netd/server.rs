@@ -23,9 +23,9 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use tokio::task::JoinSet;
 
-/// Connections at a time; the daemon needs two.
+/// The maximum number of concurrent connections. The daemon needs two.
 const CONNECTIONS_MAX: usize = 16;
-/// Requests of a connection that are worked on at a time.
+/// The maximum number of concurrent requests on one connection.
 const REQUESTS_MAX: usize = 64;
 
 /// How long connections may take to end.
@@ -41,8 +41,8 @@ struct Core {
     local: Mutex<BTreeMap<ContainerId, BTreeMap<ProxySpec, Proxy>>>,
     serves_engine: AtomicBool,
     serves_cluster: AtomicBool,
-    /// Is set before a request to stop is answered. From then on nobody is welcomed, because a
-    /// daemon would take this process for one that stays.
+    /// Set before a stop request is answered. From then on, no client is sent a `Welcome`, because
+    /// a daemon would assume that this process will keep running.
     is_exiting: AtomicBool,
     stop: Notify,
 }
@@ -157,7 +157,7 @@ async fn converse(core: Arc<Core>, stream: UnixStream) -> Result<(), protocol::F
     read.and(written)
 }
 
-/// A number that no request has; marks the last frame of a connection that requested a stop.
+/// A number that no request uses. It marks the last frame of a connection that requested a stop.
 const STOPPED: u64 = u64::MAX;
 
 async fn take(
@@ -201,7 +201,7 @@ async fn take(
         let stop = matches!(body, NetdRequest::Stop) && !core.serves_engine.load(Ordering::Relaxed);
         core.is_exiting.fetch_or(stop, Ordering::Relaxed);
         let body = core.answer(body).await;
-        // netd exits even if nobody is left to hear the answer.
+        // netd exits even if the client is no longer there to receive the reply.
         if stop {
             core.stop.notify_one();
         }

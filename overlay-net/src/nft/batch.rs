@@ -29,7 +29,8 @@ const MSG_NEWOBJ: u16 = 18;
 const NFT_SET_ANONYMOUS: u32 = 0x1;
 const NFT_SET_CONSTANT: u32 = 0x2;
 
-/// Elements in one message: the attribute that holds them has a 16-bit length.
+/// The maximum number of elements in one message. The attribute that contains them has a 16-bit
+/// length.
 const ELEMENTS_PER_MESSAGE_MAX: usize = 300;
 
 /// The purpose of a chain.
@@ -90,7 +91,7 @@ impl Batch {
         batch
     }
 
-    /// Makes the table if it is not there; harmless if it is.
+    /// Creates the table, unless it already exists.
     pub(crate) fn add_table(&mut self) {
         let attrs = Attrs::default().text(1, &self.table);
         self.message(MSG_NEWTABLE, NLM_F_CREATE, attrs, "add table".to_owned());
@@ -118,7 +119,7 @@ impl Batch {
         self.message(MSG_NEWCHAIN, NLM_F_CREATE, attrs, format!("add chain `{name}`"));
     }
 
-    /// Adds a chain that only other chains lead to.
+    /// Adds a regular chain, which is reached only by jumps from other chains.
     pub(crate) fn add_regular_chain(&mut self, name: &str) {
         let attrs = Attrs::default().text(1, &self.table).text(3, name);
         let step = format!("add chain `{name}`");
@@ -183,7 +184,7 @@ impl Batch {
         self.message(MSG_NEWRULE, NLM_F_CREATE | NLM_F_APPEND, attrs, step);
     }
 
-    /// A set that lives and dies with the rule which follows.
+    /// Adds an anonymous set, whose lifetime is tied to the next rule.
     fn add_anonymous_set(&mut self, set: &AnonymousSet, chain: &str) -> u32 {
         let id = self.take_set_id();
         let name = set.name();
@@ -221,7 +222,8 @@ impl Batch {
         self.elements(MSG_NEWSETELEM, NLM_F_CREATE, set, elements, &step);
     }
 
-    /// Deletes elements, whose values don't matter; one that is not there fails the transaction.
+    /// Deletes elements by key, ignoring their values. Deleting an element that does not exist
+    /// fails the transaction.
     pub(crate) fn remove(&mut self, set: &str, elements: impl IntoIterator<Item = Element>) {
         let step = format!("delete elements from set `{set}`");
         self.elements(MSG_DELSETELEM, 0, set, elements, &step);
@@ -248,9 +250,9 @@ impl Batch {
         self.steps.is_empty()
     }
 
-    /// The bytes to send, and what each message does. Only the last message is acknowledged if it
-    /// is taken, since thousands of acknowledgements would overflow the socket; a refused one is
-    /// always answered.
+    /// Returns the bytes to send, and a description of each message. On success, only the last
+    /// message is acknowledged, because thousands of acknowledgements would overflow the socket. A
+    /// rejected message always gets an error reply.
     pub(crate) fn finish(mut self) -> (Vec<u8>, Vec<String>) {
         if let Some(at) = self.last_message {
             let flags = u16::from_ne_bytes([self.bytes[at + 6], self.bytes[at + 7]]) | NLM_F_ACK;

@@ -335,7 +335,7 @@ impl Expr {
         Self::new("reject", data)
     }
 
-    /// The largest TCP segment that the route of the packet takes, in network order.
+    /// Loads the largest TCP segment size that the packet's route allows, in network order.
     pub(super) fn route_segment(register: u32) -> [Self; 2] {
         const NFT_RT_TCPMSS: u32 = 3;
         const HTON: u32 = 1;

@@ -15,7 +15,7 @@ pub(crate) const UDP: u8 = 17;
 pub(crate) const PROTOCOL: (u32, u32) = (12, 1);
 pub(crate) const PORT: (u32, u32) = (13, 2);
 
-/// The chains of the table in the making.
+/// The chains of the table that is being built.
 pub(crate) struct Chains(pub(crate) BTreeMap<String, ChainModel>);
 
 impl Chains {
@@ -30,7 +30,7 @@ impl Chains {
     }
 }
 
-/// The sets of the table in the making.
+/// The sets of the table that is being built.
 pub(crate) struct Sets(pub(crate) BTreeMap<String, SetModel>);
 
 impl Sets {
@@ -44,7 +44,7 @@ impl Sets {
         }
     }
 
-    /// An address in the set or map of its family.
+    /// Adds an address to the set or map for its family.
     pub(crate) fn put_address(&mut self, name: &str, address: IpAddr, value: Option<Value>) {
         let name = format!("{name}{}", Family::of(address).suffix());
         self.put(&name, Range::one(octets(address)), value);
@@ -91,7 +91,7 @@ pub(crate) fn range_of(net: IpNet) -> Range {
     Range { key, end }
 }
 
-/// A key of several fields, each filling registers of four bytes.
+/// Returns the type of a concatenated key. Each field is padded to whole registers of four bytes.
 pub(crate) const fn joined(first: (u32, u32), second: (u32, u32)) -> (u32, u32) {
     (first.0 << 6 | second.0, first.1.next_multiple_of(4) + second.1.next_multiple_of(4))
 }

@@ -27,8 +27,8 @@ fn outlines(family: u8, table: &str, chain: &str) -> Result<Vec<Vec<String>>, Nf
     Ok(rules.iter().map(outline).collect())
 }
 
-/// Where the kernel's table is not as `model`: in the kinds of expressions of each rule, or in the
-/// keys and data of a set. Not for sets that learn or hold ranges.
+/// Lists the differences between the kernel's table and `model`. Compares the kinds of expressions
+/// in each rule, and the keys and data of each set. Not suitable for dynamic sets or interval sets.
 pub(crate) fn differences(model: &Model, family: u8, table: &str) -> Result<Vec<String>, NftError> {
     if !table_exists(family, table)? {
         return Ok(vec![format!("table `{table}` of family {family} is gone")]);
@@ -54,8 +54,8 @@ pub(crate) fn differences(model: &Model, family: u8, table: &str) -> Result<Vec<
     Ok(found)
 }
 
-/// Returns `model` with the elements that the kernel's dynamic maps of the same names hold now, so
-/// that a table written from it keeps them.
+/// Returns `model` with the current elements of the kernel's dynamic maps of the same names, so
+/// that a table written from the result keeps those elements.
 pub(crate) fn with_learnt(mut model: Model, family: u8, table: &str) -> Result<Model, NftError> {
     for (name, set) in &mut model.sets {
         if set.definition.learns_for_ms.is_some() {

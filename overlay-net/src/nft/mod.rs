@@ -34,7 +34,8 @@ pub(crate) const FAMILY_INET: u8 = 1;
 /// `NFPROTO_BRIDGE`.
 pub(crate) const FAMILY_BRIDGE: u8 = 7;
 
-/// Registers of 4 bytes each, `NFT_REG32_00` and on. Concatenated keys occupy neighbours.
+/// The first of the 4-byte registers, `NFT_REG32_00`. A concatenated key occupies adjacent
+/// registers.
 pub(crate) const REG0: u32 = 8;
 pub(crate) const REG1: u32 = 9;
 /// The first register after an IPv6 address that starts in [`REG0`].

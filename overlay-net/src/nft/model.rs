@@ -72,8 +72,9 @@ impl Model {
         batch
     }
 
-    /// The transaction from `self`, which is in force, to `wanted`. Returns `None` if a set or a
-    /// base chain has changed its definition, so that only `replace` can do it.
+    /// Returns the transaction that changes the table from `self`, its current state, to `wanted`.
+    /// Returns `None` if the definition of a set or a base chain has changed, which requires
+    /// `replace`.
     pub(crate) fn changes_to(&self, wanted: &Self, family: u8, table: &str) -> Option<Batch> {
         let kept = |name: &String, set: &SetModel| {
             let now = wanted.sets.get(name);
@@ -92,8 +93,8 @@ impl Model {
         Some(batch)
     }
 
-    /// Replaces the part `before` of this table by `after`, as the transaction from the one to the
-    /// other does.
+    /// Replaces the part `before` of this model with `after`, mirroring the transaction that makes
+    /// the same change in the kernel.
     pub(crate) fn follow(&mut self, before: &Self, after: Self) {
         for name in before.chains.keys() {
             self.chains.remove(name);
@@ -185,10 +186,10 @@ impl Model {
     }
 }
 
-/// A few elements that change at once, in a table that is in force.
+/// A small set of element changes that is applied atomically to an existing table.
 #[derive(Debug, Default)]
 pub(crate) struct SetChanges {
-    /// By set and key: the new value, or `None` if the element goes.
+    /// The new value for each set and key, or `None` if the element is deleted.
     changes: BTreeMap<(String, Range), Option<Option<Value>>>,
 }
 

@@ -183,8 +183,9 @@ impl Rule {
         self.protocol(6).with(Expr::reset())
     }
 
-    /// Refuses TCP connections to IPv4 addresses that the host has no route to, so that a client
-    /// goes on to IPv6 at once. The kernel's own ICMP errors are too strictly limited for that.
+    /// Resets TCP connections to IPv4 addresses that the host has no route to, so that a client
+    /// falls back to IPv6 at once. The kernel's own ICMP errors are too strictly rate-limited for
+    /// that.
     pub(crate) fn resets_unroutable(self) -> Self {
         const RTN_UNICAST: u32 = 1;
         self.with(Expr::destination_link(super::REG0))
@@ -236,7 +237,7 @@ fn starts(prefix: &str, so: bool) -> Expr {
     }
 }
 
-/// The name of an interface as keys of sets have it.
+/// Encodes an interface name in the form that set keys use.
 pub(crate) fn interface(name: &str) -> [u8; IFNAME_BYTES] {
     let mut bytes = [0; IFNAME_BYTES];
     let length = name.len().min(IFNAME_BYTES - 1);

@@ -81,8 +81,8 @@ pub(crate) enum SetValue {
 pub(crate) enum Value {
     Data(Vec<u8>),
     Goto(String),
-    /// Jumps to the chain. Unlike with `Goto`, a packet comes back if that chain makes no decision,
-    /// as happens while the chain is being deleted.
+    /// Jumps to the chain. Unlike with `Goto`, the packet returns if that chain makes no decision,
+    /// which happens while the chain is being deleted.
     Jump(String),
 }
 
@@ -108,8 +108,8 @@ fn verdict_jump(chain: &str) -> Attrs {
     Attrs::default().bytes(1, &NFT_JUMP.to_be_bytes()).text(2, chain)
 }
 
-/// An element of a set: a key, or in interval sets a range from `key` to before `end` (`None`: to
-/// the last).
+/// An element of a set. In an interval set, it is the range from `key` up to but excluding `end`.
+/// An `end` of `None` extends the range through the last key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Element {
     pub(crate) key: Vec<u8>,

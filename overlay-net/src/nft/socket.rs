@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsRawFd;
 
-/// Why the kernel did not take a transaction. Nothing of it is in force then.
+/// Why the kernel did not accept a transaction. No part of the transaction was applied.
 #[derive(Debug, thiserror::Error)]
 pub enum NftError {
     /// No socket to nf_tables.
@@ -75,13 +75,13 @@ pub(crate) fn commit(table: &str, batch: Batch) -> Result<(), NftError> {
     Session::default().commit(table, batch)
 }
 
-/// Keeps its socket between transactions. Closing one soon after a transaction waits for an RCU
-/// grace period.
+/// A netfilter session that keeps its socket open between transactions. Closing a socket soon after
+/// a transaction would wait for an RCU grace period.
 #[derive(Debug, Default)]
 pub(crate) struct Session(Option<Socket>);
 
 impl Session {
-    /// As [`commit`], in the namespace of the first call.
+    /// Like [`commit`], but in the network namespace in which this session was first used.
     pub(crate) fn commit(&mut self, table: &str, batch: Batch) -> Result<(), NftError> {
         if batch.is_empty() {
             return Ok(());
@@ -111,8 +111,8 @@ fn transact(socket: &Socket, table: &str, batch: Batch) -> Result<(), NftError> 
             if message.errno() != 0 && refused.is_none() {
                 let step = match sequence.checked_sub(1).and_then(|i| steps.get(i)) {
                     Some(step) => step.clone(),
-                    // The frame of the batch itself is refused (no rights, no nf_tables): no other
-                    // answer follows.
+                    // The kernel rejected the start of the batch itself, because permission or
+                    // nf_tables is missing. No other reply follows.
                     None => "begin a transaction".to_owned(),
                 };
                 let err = io::Error::from_raw_os_error(message.errno());
@@ -148,10 +148,10 @@ fn counter_in(body: &[u8]) -> Option<(String, (u64, u64))> {
     Some((name.to_owned(), (number(2)?, number(1)?)))
 }
 
-/// These questions do not block: the kernel answers at once, without the lock that transactions
-/// take. So a periodic check needs neither a thread nor a new socket for them.
+/// These queries do not block: the kernel replies at once, without taking the lock that
+/// transactions need. So a periodic check needs neither a thread nor a new socket for them.
 impl Session {
-    /// Asks for one object, in the namespace of the first call.
+    /// Queries one object, in the network namespace in which this session was first used.
     pub(super) fn ask(&mut self, kind: u16, family: u8, attrs: &Attrs) -> io::Result<Vec<Vec<u8>>> {
         let socket = match &mut self.0 {
             Some(socket) => socket,
@@ -178,7 +178,7 @@ impl Session {
     }
 }
 
-/// Sends one request to netfilter; answers the attributes of each message that comes back.
+/// Sends one request to netfilter, and returns the attributes of each reply message.
 pub(crate) fn request(
     kind: u16,
     family: u8,
@@ -208,8 +208,8 @@ fn request_on(
     socket.send(&bytes, 0)?;
     let mut found = Vec::new();
     loop {
-        // The buffer must hold the largest rule: the kernel fits the parts of a dump to its size,
-        // and stops at a rule that is larger.
+        // The buffer must be large enough for the largest rule. The kernel sizes the parts of a
+        // dump to fit the buffer, and stops at a rule that does not fit.
         let mut buffer = Vec::with_capacity(SMALL_BYTES);
         socket.recv(&mut buffer, 0)?;
         for message in messages(&buffer) {

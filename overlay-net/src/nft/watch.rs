@@ -1,8 +1,8 @@
 //! Notices that a table is gone, as after `nft flush ruleset`.
 //!
-//! This polls, and does not subscribe to the events of nftables. While anybody listens to those,
-//! the kernel holds 8 KiB for each element of any program's transaction. A block list of 50,000
-//! addresses would then take 400 MiB to load, which a small server does not have.
+//! This polls instead of subscribing to nftables events. While any process is subscribed to those
+//! events, the kernel allocates 8 KiB for each element of any program's transaction. Loading a
+//! block list of 50,000 addresses would then take 400 MiB, which a small server does not have.
 
 use super::socket::Session;
 use std::time::Duration;
@@ -27,7 +27,8 @@ impl TableWatch {
         Self { family, table, looks, session: Session::default() }
     }
 
-    /// Returns once the table is found missing. Cancelling it does not postpone the next look.
+    /// Returns once the table is found missing. Cancelling the future does not postpone the next
+    /// check.
     pub async fn lost(&mut self) {
         loop {
             self.looks.tick().await;

@@ -11,7 +11,8 @@ use shoal_model::spec::OnPartition;
 use shoal_model::{NodeId, ServiceId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the last state of a proxy was computed from. The default stands for no state.
+/// The inputs from which the proxy's last state was computed. The default value means that no state
+/// has been computed yet.
 #[derive(Debug, Default)]
 pub struct IngressBasis {
     net: NetState,
@@ -40,7 +41,7 @@ impl IngressBasis {
     }
 }
 
-/// Whether the record with that key has a part in the [`state`] of a proxy.
+/// Whether the record with this key affects the [`state`] of a proxy.
 fn is_read(net: &NetState, key: NetKey, outlook: Outlook<'_>) -> bool {
     match key {
         NetKey::Service(id) | NetKey::Routed(id) => net.routed.contains_key(&id),
@@ -99,7 +100,7 @@ fn silent_nodes(net: &NetState, outlook: Outlook<'_>) -> BTreeMap<NodeId, Silenc
     silent
 }
 
-/// The tasks that a virtual IP would lead to, and the canaries whose nodes answer.
+/// Returns the tasks that a virtual IP would route to, and the canaries whose nodes are reachable.
 fn backends(
     routed: &NetRouted,
     on_partition: OnPartition,

@@ -1,7 +1,7 @@
-//! Members that share a network namespace. Each takes an index, finds the others, and cleans up
-//! after dead ones.
+//! Coordinates cluster members that share a network namespace. Each member picks an index,
+//! discovers the others, and cleans up after dead members.
 //!
-//! They share no file. The alias of a member's mesh device and tunnel says who it is.
+//! The members share no file. Each is identified by the alias of its mesh device and tunnel.
 
 use super::types::{OverlayError, OverlayOptions};
 use crate::InstanceTag;
@@ -87,12 +87,13 @@ impl Occupant {
         if is_idle {
             return lacks_data || !is_sibling;
         }
-        // A missing data root counts only if the run root is visible, because both seem to be
-        // missing if the member is in another mount namespace.
+        // A missing data root counts only if the member's run root is visible, because both appear
+        // to be missing if the member is in another mount namespace.
         lacks_data && self.run_root.as_deref().is_some_and(Path::exists)
     }
 
-    /// Makes a member whose daemon is down stop serving published ports, so that another one can.
+    /// Makes a member whose daemon is down stop serving published ports, so that another member can
+    /// serve them.
     pub(super) async fn release_ports(&self, exe: &Path) -> Result<(), OverlayError> {
         let table = LinkNames::of(&self.tag).table;
         let mut batch = Batch::new(FAMILY_INET, &table);
@@ -168,8 +169,8 @@ impl Occupant {
     }
 }
 
-/// Removes what the kernel has of the overlay of `instance`, and ends its netd. Returns whether
-/// there was anything.
+/// Removes the kernel objects of the overlay of `instance`, and stops its netd. Returns whether
+/// there was anything to remove.
 pub(super) async fn remove_own(
     netlink: &Handle,
     instance: &InstanceTag,
@@ -189,8 +190,8 @@ pub(super) async fn remove_own(
         .iter()
         .filter_map(|link| Occupant::of(link, run_root))
         .partition(|it| it.tag == *instance);
-    // Routing rules are found by member index. If no link shows ours, a free index leaves other
-    // members' rules alone.
+    // Routing rules are found by member index. If no link reveals our index, a free index is used,
+    // so that other members' rules are not removed.
     let free = (0..MEMBERS_MAX)
         .map(MemberIndex)
         .find(|member_index| others.iter().all(|it| it.member_index != *member_index));

@@ -25,8 +25,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(30);
 pub(super) struct PathMtus(BTreeMap<SocketAddr, (Instant, u32)>);
 
 impl PathMtus {
-    /// Returns the path MTU of each of `nodes` whose path takes smaller packets than the mesh
-    /// device.
+    /// Returns the path MTU of each of `nodes` whose path MTU is lower than the mesh device's MTU.
     pub(super) fn narrow<'a>(
         &mut self,
         nodes: impl Iterator<Item = &'a NetNode>,
@@ -46,7 +45,7 @@ impl PathMtus {
 
     fn first_hop(&mut self, at: SocketAddr, now: Instant) -> u32 {
         let (_, size) = self.0.entry(at).or_insert_with(|| {
-            // An address without a route gives no information; the probes will.
+            // An address without a route says nothing about the MTU, so the probes must find it.
             let device = first_hop(at).map_or(MESH_MTU, |mtu| mtu.saturating_sub(OVERHEAD));
             (now, device.clamp(MTU_MIN, MESH_MTU))
         });
@@ -59,7 +58,7 @@ sockopt_impl!(
     Ipv6Mtu, GetOnly, libc::IPPROTO_IPV6, libc::IPV6_MTU, libc::c_int
 );
 
-/// The largest packet that the machine's device for this address takes.
+/// Returns the MTU of the local device through which this address is reached.
 fn first_hop(at: SocketAddr) -> io::Result<u32> {
     let socket = UdpSocket::bind(if at.is_ipv6() { "[::]:0" } else { "0.0.0.0:0" })?;
     // Sends nothing: only the route is chosen.

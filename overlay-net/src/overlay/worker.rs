@@ -1,9 +1,9 @@
-//! Keeps a node in line with the newest state: mesh, kernel, names, probes.
+//! Reconciles a node's mesh, kernel objects, DNS names and probes with the newest network state.
 //!
-//! One loop applies changes; callers update its inputs and wake it. It is level-triggered: each
-//! round takes the newest state, the currently suspected peers and the lease. If only services and
-//! tasks have changed, it looks only at those. Any other round, and one in every 30 s, reconciles
-//! everything. Failures are retried.
+//! One loop applies all changes, and callers update its inputs and wake it. The loop is
+//! level-triggered: each round reads the newest state, the currently suspected peers and the lease.
+//! If only services and tasks have changed, the round examines only those. Otherwise, and at least
+//! once every 30 s, it reconciles everything. Failures are retried.
 
 use super::attachments::{attached, interface_name, missing, no_network, resolver};
 use super::members::{self, Occupant};
@@ -55,7 +55,7 @@ struct Wanted {
 struct Done {
     /// The [`Wanted::number`] that the round was for.
     number: u64,
-    /// The state that the kernel has.
+    /// The network state that is currently applied to the kernel.
     state: Option<Arc<NetState>>,
     failure: Option<String>,
     /// Published ports that other processes on the host already use.
@@ -431,8 +431,8 @@ impl Worker {
         stopped.map_err(OverlayError::Netd)
     }
 
-    /// The prober of the node's own address in the mesh. A new one starts with `peers` and
-    /// `recalled`.
+    /// Returns the prober for the node's own mesh address. If a new prober is needed, it is started
+    /// with `peers` and `recalled`.
     fn prober(
         &self,
         address: Option<Ipv4Addr>,
@@ -529,8 +529,8 @@ struct Rounds {
     claimed: Option<PortClaims>,
     /// The ports that netd could not reserve.
     taken_ports: Arc<BTreeSet<HostPort>>,
-    /// Whether other members may share this network namespace. No state announces when one starts
-    /// or stops.
+    /// Whether other members may share this network namespace. The network state does not show when
+    /// such a member starts or stops.
     crowded: bool,
     siblings: BTreeMap<NodeId, Occupant>,
     report: watch::Sender<Done>,
@@ -626,8 +626,8 @@ impl Rounds {
         worker: &Worker,
         state: &NetState,
     ) -> Result<(), OverlayError> {
-        // A taken port is also a reason to look for siblings. The state lacks the nodes that share
-        // no network with this one, and one of them may hold the port.
+        // A port that is already in use is also a reason to look for siblings. The state omits
+        // nodes that share no network with this node, and one of those nodes may be using the port.
         self.crowded = !self.taken_ports.is_empty()
             || members::may_have_siblings(state, worker.options.node_id);
         if !self.crowded {
@@ -645,8 +645,9 @@ impl Rounds {
         Ok(())
     }
 
-    /// Keeps published ports from the host's processes, and finds out which of them a process has
-    /// already. Runs before they are published, so no process loses a port that it holds.
+    /// Reserves published ports so that host processes can't bind them, and detects the ports that
+    /// a process already uses. Runs before the ports are published, so that no process loses a port
+    /// that it has bound.
     async fn claim(
         &mut self,
         worker: &Worker,
@@ -654,8 +655,8 @@ impl Rounds {
         anew: bool,
     ) -> Result<(), OverlayError> {
         let claims = ports::claims_of(state);
-        // A claim on address blocks depends on the host's current addresses, so it must be made
-        // again each time.
+        // A reservation for address blocks depends on the host's current addresses, so it must be
+        // renewed in each round.
         let certain = claims.values().all(BTreeSet::is_empty);
         let same = self.claimed.as_ref() == Some(&claims);
         if same && !anew && certain && self.taken_ports.is_empty() {

@@ -1,14 +1,14 @@
-//! Virtual IPs and published ports: which connection goes to which task.
+//! Load balancing for virtual IPs and published ports: decides which task each connection goes to.
 //!
-//! Whenever a rule, or an element that leads to a chain, is added, the kernel validates every chain
-//! of the table. So virtual IPs share one chain for each family, and a service is only
-//! elements of plain sets and maps there. A change of it then costs the same among any number of
-//! services.
+//! Whenever a rule is added, or an element that jumps to a chain, the kernel validates every chain
+//! of the table. To avoid that, virtual IPs share one chain per family, in which a service is
+//! represented only by elements of plain sets and maps. The cost of changing a service is then
+//! independent of the number of services.
 //!
-//! A published port has a chain of its own, and so has a virtual IP that is sticky or has very
-//! many backends. Its rules pick a backend per connection, at random or by the client's address, in
-//! a map that belongs to the rule; so a change of backends replaces one chain and touches nothing
-//! else. Without backends, a connection is refused at once.
+//! A published port has its own chain, and so does a virtual IP that is sticky or has very many
+//! backends. The chain's rules pick a backend for each connection, at random or by the client's
+//! address, from a map that belongs to the rule. So a change of backends replaces one chain and
+//! touches nothing else. If there are no backends, connections are refused at once.
 
 use super::input::PlanInput;
 use super::marks::{self, OUTGOING, PUBLISHED};
@@ -26,11 +26,12 @@ use shoal_model::{NetworkId, ServiceId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Clients that a service with sticky connections remembers at most, per chain and family.
+/// The maximum number of clients that a service with sticky connections remembers, per chain and
+/// family.
 const STICKY_CLIENTS_MAX: u32 = 65_536;
 
-/// The most backends that a virtual IP may have in the shared chain. Each possible backend
-/// costs one rule that new connections pass.
+/// The maximum number of backends of a virtual IP in the shared chain. Each possible backend adds
+/// one rule that new connections must traverse.
 const SHARED_BACKENDS_MAX: u32 = 16;
 
 /// All virtual IPs, for each family.
@@ -92,9 +93,9 @@ pub(super) fn members(state: &NetState) -> Members<'_> {
     members
 }
 
-/// The addresses of a task that published ports lead to: those in the service's first network, or
-/// in its only one. Where that has no IPv6, the task has an address for it in the network of
-/// published ports.
+/// Returns the task addresses that published ports forward to: those in the service's first or only
+/// network. If that network has no IPv6, the task's IPv6 address is in the network for published
+/// ports.
 pub(super) fn ingress_addresses(service: &NetService, member: &NetEndpoint) -> Vec<IpAddr> {
     if let Some(own) = &member.targets {
         return own.addresses.clone();
@@ -147,9 +148,9 @@ fn add_vips(
         if let Some(chain) = &own_chain {
             backends.add_chain(chain, Vec::new(), sets, chains);
         }
-        // The first backend is in the shared maps even if the service has a separate chain. A
-        // packet that arrives during a switch between the two may miss both, and then goes to that
-        // backend.
+        // The first backend is in the shared maps even if the service has its own chain. While the
+        // service switches between the shared chain and its own, a packet may miss both, and then
+        // goes to that first backend.
         let places = if is_shared { SHARED_BACKENDS_MAX } else { 1 };
         for vip in std::iter::once(IpAddr::V4(vip.ipv4)).chain(vip.ipv6.map(IpAddr::V6)) {
             sets.put_address(VIRTUAL, vip, None);
@@ -163,8 +164,8 @@ fn add_vips(
     }
 }
 
-/// The map from virtual IPs to their first, second or later backend, without the suffix of
-/// its family.
+/// Returns the name, without the family suffix, of the map from each virtual IP to its backend at
+/// position `place`.
 fn backends_at(place: u32) -> String {
     format!("backend{place}_v")
 }
@@ -186,9 +187,9 @@ pub(super) fn define_sets(sets: &mut Sets) {
 /// Adds the chain that all virtual IPs of a family share, and returns the rule that sends
 /// packets of containers there.
 ///
-/// The chain goes from the last place to the first, and takes the backend at place `n`, if there is
-/// one, with a probability of 1/n. That gives each backend the same share, though no rule knows how
-/// many there are.
+/// The chain runs from the last position to the first. If there is a backend at position `n`, it is
+/// chosen with a probability of 1/n. That gives each backend an equal share, although no rule knows
+/// how many backends there are.
 pub(super) fn add_shared_chain(
     family: Family,
     container_prefix: &str,
@@ -260,8 +261,8 @@ fn add_port(
     backends.add_chain(chain, rules, sets, chains);
 }
 
-/// The backends of a published port: the rotation among the `members` that have this port. `usual`
-/// is its target in the members that have no targets of their own.
+/// Returns the backends of a published port: the `members` that have this port and are in rotation.
+/// `usual` is the target port for members that have no targets of their own.
 fn targets_of(
     input: &PlanInput<'_>,
     service: &NetService,
@@ -289,8 +290,8 @@ fn targets_of(
     found
 }
 
-/// Sends a port's traffic to a service's chain: directly if there is only one, or else by the
-/// destination address.
+/// Sends a port's traffic to a service's chain: directly if a single service publishes the port on
+/// all addresses, and otherwise by destination address.
 fn lead_to_services(
     protocol: Protocol,
     port: u16,
@@ -359,7 +360,7 @@ fn of_family(nets: &[IpNet], family: Family) -> Vec<Element> {
         .collect()
 }
 
-/// Where new connections of a chain go.
+/// The backends among which a chain distributes new connections.
 struct Backends {
     addresses: Vec<IpAddr>,
     /// `None` keeps the port that the client asked for, and sets no mark.
@@ -389,9 +390,9 @@ const TYPE_MARK: (u32, u32) = (19, 4);
 /// The nftables type and length of a port.
 const TYPE_PORT: (u32, u32) = (13, 2);
 
-/// A backend as sticky connections remember it: a number that fits into a mark, is never 0, and
-/// stays the same while others come and go. The end of an IPv6 address distinguishes the
-/// backends of one subnet.
+/// Returns the number by which sticky connections remember a backend. It fits into a mark, is never
+/// 0, and stays the same while other backends come and go. For IPv6, the last bytes of the address
+/// distinguish the backends of one subnet.
 const fn number_of(address: IpAddr) -> u32 {
     match address {
         IpAddr::V4(address) => address.to_bits(),
@@ -429,8 +430,8 @@ impl Backends {
                 _ if backends.len() > 1 => rules.push(self.at_random(family, &backends)),
                 _ => {}
             }
-            // The kernel empties a replaced rule's maps while packets are still in it. This
-            // fallback rule serves them.
+            // The kernel empties the maps of a replaced rule while packets are still traversing
+            // that rule. This fallback rule handles those packets.
             rules.push(self.to_one(*first));
         }
         rules.extend(refusals());
@@ -443,13 +444,14 @@ impl Backends {
         self.change_destination(rule, family, TYPE_INTEGER, keys)
     }
 
-    /// A client goes to its previous backend, if that is still a backend. Otherwise its address
-    /// selects one, the same on every node, and the choice is remembered. Once no more can be
-    /// remembered, the address alone decides.
+    /// Returns the rules for sticky connections. A client goes to its previous backend, if that is
+    /// still a backend. Otherwise the client's address selects a backend, the same one on every
+    /// node, and the choice is remembered. Once the map of remembered clients is full, the address
+    /// alone decides.
     ///
-    /// The choice travels from rule to rule as the packet's mark. Within one rule it would have to
-    /// be looked up by the result of another look-up, and `nft` 1.0.6 aborts when it lists such a
-    /// rule.
+    /// The chosen backend is passed from rule to rule in the packet's mark. A single rule would
+    /// need a lookup keyed by the result of another lookup, and `nft` 1.0.6 aborts when it lists
+    /// such a rule.
     fn sticky(&self, family: Family, backends: &[IpAddr], memory: &str) -> [Rule; 7] {
         const NONE: [u8; 4] = [0; 4];
         // While an update changes the network, two backends may have the same number. The kernel

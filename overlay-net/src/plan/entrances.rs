@@ -1,8 +1,8 @@
-//! The rules that admit traffic from another node to a task: from the proxies of ingress nodes, and
-//! from the clients of published ports.
+//! The rules that admit traffic from another node to a task: traffic from the proxies of ingress
+//! nodes, and from clients of published ports.
 //!
 //! A packet from a node proves only which node sent it. So the task's own node checks the address,
-//! the protocol and the port, and leaves none of that to the sender.
+//! the protocol and the port, and does not trust the sender to have checked any of them.
 
 use super::balance;
 use super::input::PlanInput;
@@ -28,8 +28,8 @@ const ROUTED_GATEWAYS: &str = "routed_gateways4";
 /// The set of address . protocol . port at which proxies may reach the tasks in `ROUTED`: the ports
 /// that routes lead to or query.
 const ROUTED_PORTS: &str = "routed_ports4";
-/// The set of those tasks in `ROUTED` whose ports are unknown, because the leader's version is too
-/// old to name them.
+/// The set of the tasks in `ROUTED` whose ports are unknown, because the leader's version is too
+/// old to report them.
 const ROUTED_ANY_PORT: &str = "routed_any_port4";
 
 fn named(set: &str, family: Family) -> String {
@@ -77,7 +77,7 @@ pub(super) fn to_routed() -> Rule {
     Rule::default().address_in_set(Family::V4, Side::Destination, ROUTED).goes_to("to_routed")
 }
 
-/// Adds what depends on the nodes, but on no service.
+/// Adds the parts of the table that depend on the nodes, but not on any service.
 pub(super) fn add_nodes(
     input: &PlanInput<'_>,
     names: &LinkNames,
@@ -92,9 +92,10 @@ pub(super) fn add_nodes(
     add_gateway_source(names, chains);
 }
 
-/// The host's own programs, and containers in the host's network, get no further into this node's
-/// tasks than those of any other node. Only the proxy gets to the ports of routes, here and
-/// elsewhere: the daemon itself fetches URLs that a Dockerfile has chosen.
+/// Gives the host's own programs, and containers in the host's network, no more access to this
+/// node's tasks than those of any other node have. Only the proxy may reach the target ports of
+/// routes, on this node or on others. The daemon itself must not, because it fetches URLs that a
+/// Dockerfile has chosen.
 fn add_output(is_ingress: bool, names: &LinkNames, chains: &mut Chains) {
     let output = Family::BOTH.map(|family| {
         let new = Rule::default().new_connection();
@@ -121,9 +122,9 @@ fn add_output(is_ingress: bool, names: &LinkNames, chains: &mut Chains) {
     chains.add("from_host", accepted.chain([rest]).collect());
 }
 
-/// Adds the source NAT that makes every proxy appear to a task as the gateway of its first network.
-/// The task can answer that address even if the network is internal or does not have its default
-/// route.
+/// Adds the source NAT that makes every proxy appear to a task as the gateway of the task's first
+/// network. The task can reply to that address even if the network is internal or does not carry
+/// the task's default route.
 fn add_gateway_source(names: &LinkNames, chains: &mut Chains) {
     // Containers and the clients of published ports keep their addresses.
     let others = [
@@ -140,8 +141,8 @@ fn add_gateway_source(names: &LinkNames, chains: &mut Chains) {
     chains.add("to_routed", others.chain([from_proxy]).collect());
 }
 
-/// Adds this node's tasks. They count whether they are in rotation or not, so their ports are open
-/// before another node sends the first client, and until the last one has left.
+/// Adds this node's tasks, whether or not they are in rotation. That way their ports are open
+/// before another node forwards the first client, and stay open until the last client has left.
 pub(super) fn add_tasks(input: &PlanInput<'_>, sets: &mut Sets) {
     let state = input.state;
     for task in state.endpoints.values().filter(|task| task.node_id == input.outlook.node_id) {
@@ -156,8 +157,8 @@ pub(super) fn add_tasks(input: &PlanInput<'_>, sets: &mut Sets) {
     }
 }
 
-/// A task with targets of its own needs no record of its service, which this node may no longer get
-/// once the service has no ports.
+/// A task with its own targets does not need its service's record. This node may stop receiving
+/// that record once the service has no ports.
 fn add_published(service: Option<&NetService>, task: &NetEndpoint, sets: &mut Sets) {
     let (addresses, ports): (Vec<_>, Vec<_>) = match (&task.targets, service) {
         (Some(own), _) => (

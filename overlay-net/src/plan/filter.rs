@@ -1,4 +1,4 @@
-//! The packet filter: pure, from the state to a whole table.
+//! Computes the whole packet filter table from the network state. Pure.
 //!
 //! There are a few static chains, one chain per network, and those of published ports
 //! ([`super::balance`]). Containers, nodes, virtual IPs and backends are elements of sets. Every
@@ -116,7 +116,7 @@ fn define_sets(sets: &mut Sets) {
     sets.define("tunnel_zones", tunnel_end.to(zone));
 }
 
-/// The set elements for a container's interface: its permission to send, and the path back to
+/// Returns the set elements for a container's interface. They allow it to send, and to reach
 /// itself.
 pub(crate) fn endpoint_elements(
     at: &AttachedInterface,
@@ -153,9 +153,9 @@ fn add_guard(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
         Rule::default().input_starts(&names.container_prefix, true).goes_to("from_container"),
         zone_of_entry_node(&names.tunnel),
     ];
-    // Drops tunnelled packets whose source is a gateway's address, which programs trust because
-    // proxies come from there. The entry node can't refuse such a client, as it may not know the
-    // network.
+    // Drops tunnelled packets whose source is a gateway address. Programs trust that address,
+    // because proxies' connections come from it. The node where the packet entered can't reject
+    // such a client, because it may not know the network.
     let as_gateway = Rule::default().input_is(&names.tunnel).address_in_set(
         Family::V4,
         Side::Source,
@@ -178,9 +178,9 @@ fn add_guard(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     chains.add("from_container", from_container());
 }
 
-/// Matches packets from a link of another member in this namespace, whose own table checks them. No
-/// rule names a sibling, so the table of a daemon that is down stays correct for siblings that
-/// start later.
+/// Matches packets from a link of another member in this namespace. That member's own table checks
+/// them. No rule refers to a specific sibling, so the table of a daemon that is down stays correct
+/// for siblings that start later.
 fn from_sibling(input: &PlanInput<'_>, names: &LinkNames) -> Rule {
     Rule::default().input_group(input.group).input_starts(&names.prefix, false)
 }
@@ -191,10 +191,11 @@ fn to_udp_port(rule: Rule, port: u16) -> Rule {
         .with(Expr::equals(REG0, &port.to_be_bytes()))
 }
 
-/// Gives each entry node its own conntrack zone, for the original direction only. A client that
-/// reaches one task through two nodes from one port has the same addresses and ports here both
-/// times. The zones keep these two connections apart. NAT then sees that their replies would
-/// collide, and gives the second another port towards the task. Replies need no zone.
+/// Gives each entry node its own conntrack zone, for the original direction only. If a client
+/// reaches one task through two nodes from the same port, both connections arrive here with the
+/// same addresses and ports. The zones keep these two connections apart. NAT then detects that
+/// their replies would collide, and gives the second connection another source port towards the
+/// task. Replies need no zone.
 fn zone_of_entry_node(tunnel: &str) -> Rule {
     by_sender(Rule::default().input_is(tunnel))
         .with(Expr::lookup("tunnel_zones", REG0, Some(REG0)))
@@ -276,13 +277,13 @@ fn add_nat(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     chains.base("source", at, source_rules(names, mesh, input.group));
 }
 
-/// The rules for source NAT. They only apply to connections that could not be answered otherwise,
-/// and to those that leave the cluster.
+/// Returns the source NAT rules. They apply only to connections whose replies could not be routed
+/// otherwise, and to connections that leave the cluster.
 fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec<Rule> {
     let mut rules = Vec::new();
     for family in Family::BOTH {
-        // Hairpin NAT rewrites the source for a container that reaches itself through a virtual
-        // address or a published port. It would reject a packet that has its own address as the
+        // Hairpin NAT rewrites the source when a container reaches itself through a virtual IP or a
+        // published port. The container would reject a packet that has its own address as the
         // source.
         let second = match family {
             Family::V4 => REG1,
@@ -313,7 +314,8 @@ fn source_rules(names: &LinkNames, mesh: Option<MeshAddress>, group: u32) -> Vec
             rules.push(to_mesh(rule, Family::V4));
         }
         // If the client's address belongs to the backend's node, it is replaced by this node's mesh
-        // address. That node would otherwise deliver the reply locally, before it looks at marks.
+        // address. Otherwise the backend's node would deliver the reply locally, before it checks
+        // the marks.
         for family in Family::BOTH {
             let mark = match family {
                 Family::V4 => REG1,
@@ -382,9 +384,9 @@ fn add_marks(member_index: MemberIndex, names: &LinkNames, chains: &mut Chains) 
         .add("to_mesh", probes.into_iter().chain([Rule::default().count(MESH_PACKETS)]).collect());
 }
 
-/// Later packets take the same route as the first. They are marked before NAT, which looks up a
-/// route when it changes one of the host's own packets. For a client at 127.0.0.1, only the marked
-/// route exists.
+/// Marks later packets of a connection so that they take the same route as the first. They are
+/// marked before NAT, because NAT looks up a route when it rewrites one of the host's own packets.
+/// For a client at 127.0.0.1, only the marked route exists.
 fn outgoing_marks(member_index: MemberIndex) -> Vec<Rule> {
     let onwards = Rule::default()
         .reply(false)
@@ -429,8 +431,9 @@ fn add_forward(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
     let set = |name: &str, family: Family| format!("{name}{}", family.suffix());
     let mut rules = vec![
         Rule::default().output_starts(&names.prefix, true).clamp_segment(),
-        // Clamps the MSS that containers announce, so that a server outside sends no larger packets
-        // than the host's link takes. It may never get the ICMP error that says so.
+        // Clamps the MSS that containers announce, so that an external server sends no packets
+        // larger than the MTU of the host's link. The server may never receive the ICMP error that
+        // reports that MTU.
         Rule::default().input_starts(&names.container_prefix, true).clamp_segment(),
         Rule::default().established().ends(PacketVerdict::Accept),
     ];
@@ -509,8 +512,9 @@ fn add_input(input: &PlanInput<'_>, names: &LinkNames, chains: &mut Chains) {
         let from_containers = Rule::default().input_is(&names.mesh);
         let from_containers = from_containers.address_in_set(family, Side::Source, &subnets);
         rules.push(from_containers.count("mesh_address").ends(PacketVerdict::Drop));
-        // A node's mesh address is behind the mesh's device. A sender on any other link is an
-        // outsider, even a container of a node that is not in the mesh.
+        // A node's mesh address is valid as a source only on the mesh device. A sender that uses it
+        // on any other link is an outsider, even if it is a container on a node that is not in the
+        // mesh.
         let around = Rule::default().input_is_not(&names.mesh).input_is_not("lo").address_in_set(
             family,
             Side::Destination,
@@ -597,9 +601,9 @@ fn add_daemons(input: &PlanInput<'_>, sets: &mut Sets) {
     for port in &own_ports {
         sets.put("daemon_ports", Range::one(port.to_be_bytes().to_vec()), None);
     }
-    // At the addresses that nodes claim, only this daemon's own port numbers are closed. A worker
-    // can claim any address, such as a resolver's or a container's, so it must not choose the port
-    // as well.
+    // At the addresses that nodes report as their own, only this daemon's own port numbers are
+    // closed. A worker can report any address, such as a resolver's or a container's, so it must
+    // not be able to choose the port as well.
     let of_peers = state.nodes.values().flat_map(|node| &node.machine_addrs);
     let claimed = of_peers.chain(state.daemons.values().flat_map(|daemon| &daemon.machine_addrs));
     let claimed: BTreeSet<IpAddr> = claimed.map(IpAddr::to_canonical).collect();

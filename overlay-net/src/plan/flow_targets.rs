@@ -1,4 +1,5 @@
-//! Where connections lead, and which tracked ones are wrong after a change.
+//! Tracks the targets of connections, and computes which conntrack entries are stale after a
+//! change.
 
 use super::input::PlanInput;
 use super::marks::{OUTGOING, PUBLISHED_MASK};
@@ -24,12 +25,13 @@ pub struct FlowTargets {
     pub udp_ports: BTreeSet<u16>,
 }
 
-/// Tracked connections that lead to the wrong place.
+/// Selects the tracked connections whose destination is outdated.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct StaleFlows {
     /// Backends that no longer exist, so that their connections are dead.
     pub gone: BTreeSet<IpAddr>,
-    /// Backends with a new container. Clients may not have heard that the old one has ended.
+    /// Backends whose container was replaced. Clients may not have noticed that the old container
+    /// has exited.
     pub restarted: BTreeSet<IpAddr>,
     /// Backends that take no new connections. Their UDP flows move to another backend, and TCP
     /// connections may finish.
@@ -39,18 +41,18 @@ pub struct StaleFlows {
     /// UDP ports of this host that were not published before. After a restart, these are all
     /// published ones.
     pub new_udp_ports: BTreeSet<u16>,
-    /// The new targets, if the previous ones are unknown. Flows to them are deleted if their
-    /// backend is out of rotation.
+    /// The new targets, set if the previous targets are unknown. Flows to these targets are deleted
+    /// if their backend is out of rotation.
     pub first: Option<FlowTargets>,
 }
 
 impl StaleFlows {
-    /// Whether there is nothing to forget.
+    /// Whether there are no conntrack entries to delete.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Keeps the connections to the backends of a network.
+    /// Exempts connections to backends in these subnets from deletion.
     pub(crate) fn spare(&mut self, subnets: &Subnets) {
         let is_elsewhere = |address: &IpAddr| match address {
             IpAddr::V4(address) => !subnets.ipv4.contains(address),
@@ -68,8 +70,8 @@ impl FlowTargets {
             let is_dead = match member.given_up {
                 None => false,
                 Some(OnPartition::Stop) => true,
-                // The task counts as dead only if this node can't reach its node either. One that
-                // only the managers can't reach may finish its connections.
+                // The task counts as dead only if this node can't reach the task's node either. A
+                // task that only the managers can't reach may finish its connections.
                 Some(OnPartition::Keep) => input.outlook.suspects.contains(&member.node_id),
             };
             if is_dead {
@@ -122,7 +124,7 @@ impl FlowTargets {
         replace(&mut self.udp_ports, &before.udp_ports, &after.udp_ports);
     }
 
-    /// The connections to forget when `self` follows `before`.
+    /// Returns the connections that become stale when the targets change from `before` to `self`.
     pub fn forgotten_since(&self, before: Option<&Self>) -> StaleFlows {
         let nothing = Self::default();
         let old = before.unwrap_or(&nothing);
@@ -140,11 +142,12 @@ impl FlowTargets {
         }
     }
 
-    /// Whether a connection with this destination and mark was balanced here, to a backend that is
-    /// now out of rotation. The backend's address can't tell: a node that only forwards a port does
-    /// not know the networks behind it.
+    /// Whether a connection with this destination and mark was load-balanced on this node, to a
+    /// backend that is now out of rotation. The backend's address alone is not enough to decide
+    /// that, because a node that only forwards a port does not know the backends' networks.
     pub(crate) fn is_stray(&self, destination: IpAddr, mark: u32, backend: IpAddr) -> bool {
-        // The mark may be that of any member, because this one may have taken over the port.
+        // The mark may belong to any member, because this member may have taken the port over from
+        // another.
         let is_published = (0..MEMBERS_MAX)
             .any(|member_index| mark & PUBLISHED_MASK == MemberIndex(member_index).mark(OUTGOING));
         let is_ours = is_published || self.vips.contains(&destination);

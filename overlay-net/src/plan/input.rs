@@ -67,7 +67,7 @@ impl<'a> PlanInput<'a> {
         node_id == self.outlook.node_id || self.siblings.contains(&node_id)
     }
 
-    /// The nodes that are elsewhere.
+    /// The nodes outside this network namespace.
     pub(super) fn others(&self) -> impl Iterator<Item = &'a NetNode> {
         self.state.nodes.values().filter(|node| !self.is_here(node.id))
     }

@@ -66,9 +66,9 @@ impl LinkNames {
 pub enum RouteTarget {
     /// Out of a device.
     Device(String),
-    /// To a router that is assumed to be directly reachable on the device.
+    /// Via a router that is assumed to be directly reachable on the device.
     Router(IpAddr, String),
-    /// Nowhere, and the sender is notified.
+    /// The destination is unreachable, and the sender is notified.
     Unreachable,
 }
 
@@ -85,7 +85,8 @@ pub struct Route {
     pub mtu: Option<u32>,
 }
 
-/// Address prefix of IPv6 routers in the tunnel; the IPv4 address of their node follows.
+/// The address prefix of IPv6 routers in the tunnel. A router's address is this prefix followed by
+/// its node's IPv4 address.
 const TUNNEL_ROUTERS: u128 = 0xfe80_0000_0000_0000_0000_5348_0000_0000;
 
 /// Number of the main routing table.
@@ -144,8 +145,8 @@ pub enum Sender {
     Own(IpNet),
     /// Packets that the member relays for other nodes.
     Mesh { ipv6: bool },
-    /// Packets of the host's own programs to these tasks. This member runs the proxy, and packets
-    /// from the mesh address of another member on this host would not be let in.
+    /// Packets from the host's own programs to these tasks. This member runs the proxy, and the
+    /// tasks' nodes would reject packets from the mesh address of another member on this host.
     Proxy(IpNet),
 }
 
@@ -208,8 +209,9 @@ fn add_peers(
 ) {
     let mesh_device = names.mesh.clone();
     let tunnel = names.tunnel.clone();
-    // Either of two signs shows that this node runs the proxy. Both are checked, because a saved
-    // state lacks the proxy's record, and a leader of 0.1.0 does not mark ingress nodes.
+    // Two indicators show that this node runs the proxy, and either is enough. Both are checked,
+    // because a saved state lacks the proxy's record, and a leader running version 0.1.0 does not
+    // mark ingress nodes.
     let is_ingress = input.own_node().is_some_and(|node| node.is_ingress);
     let has_proxy =
         input.state.proxy.own.is_some() || (is_ingress && !input.state.routed.is_empty());
@@ -222,7 +224,7 @@ fn add_peers(
                 continue;
             }
             // A socket that is not bound yet uses the main table, so the routes to nodes' mesh
-            // addresses go there too.
+            // addresses are added to that table too.
             let is_node = [peer.mesh.ipv4.into(), IpAddr::V6(peer.mesh.ipv6)].contains(&net.addr());
             if is_node {
                 let metric = route.metric + u32::from(input.member_index.0);
@@ -241,8 +243,8 @@ fn add_peers(
         let mac = tunnel_mac(&node.mesh);
         let mark = input.member_index.mark(OUTGOING) | marks::number(&node.mesh);
         plan.fdb.insert(FdbEntry { mac, node: node.mesh.ipv4 });
-        // An IPv6 router must not be covered by a route to elsewhere, and a link-local address
-        // never is.
+        // The IPv6 router has a link-local address, because its address must not be covered by a
+        // route that leads elsewhere.
         let router_ipv6 =
             Ipv6Addr::from_bits(TUNNEL_ROUTERS | u128::from(node.mesh.ipv4.to_bits()));
         let addresses = [IpAddr::V4(node.mesh.ipv4), IpAddr::V6(router_ipv6)];

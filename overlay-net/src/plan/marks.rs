@@ -6,9 +6,9 @@ use shoal_model::network::MeshAddress;
 /// The part of a mark that holds its kind; the rest is a node's number.
 pub(super) const KIND_MASK: u32 = 0xffff_0000;
 
-/// Marks packets, and connections of clients that entered here, that go through the tunnel to the
-/// node whose number is in the lower half. The routing table with the mark's number leads to that
-/// node.
+/// Marks traffic that goes through the tunnel to the node whose number is in the mark's lower half.
+/// It is set on packets, and on the connections of clients that entered the cluster at this node.
+/// The routing table whose number equals the mark leads to that node.
 pub(super) const OUTGOING: u32 = 0x5310_0000;
 
 /// Marks a connection to a published port whose backend is on this node.

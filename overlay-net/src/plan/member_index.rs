@@ -20,14 +20,14 @@ const UNREACHABLE_METRIC: u32 = 4_278_198_272;
 /// The number of rule priorities that each member has for its marks.
 const MARK_PRIORITIES: u32 = 4;
 
-/// The bits that are set in the link group of every cluster. A local network's link has its
-/// container's address as its group. These bits make a multicast address in either byte order,
-/// which no container has, so the two kinds of groups never collide.
+/// The bits that are set in the link group of every cluster. A link in a local network uses its
+/// container's address as its group. These bits form a multicast address in either byte order, and
+/// no container has such an address, so the two kinds of groups never collide.
 pub(crate) const GROUP_BITS: u32 = 0xe000_00e0;
 pub(crate) const GROUP_MASK: u32 = 0xf000_00f0;
 
-/// A member's number in its network namespace. It is local: other nodes can't see it. A member that
-/// is alone has 0.
+/// A member's index in its network namespace. It is local, and not visible to other nodes. A member
+/// that is alone has index 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct MemberIndex(pub u8);
 
@@ -36,8 +36,8 @@ impl MemberIndex {
         self.0 == 0
     }
 
-    /// This member's version of a kind of mark. The index lies above the two bits that distinguish
-    /// the kinds.
+    /// Returns this member's mark of the given kind. The member's index is stored above the two
+    /// bits that distinguish the kinds.
     pub(crate) const fn mark(self, kind: u32) -> u32 {
         kind + ((self.0 as u32) << 18)
     }

@@ -2,7 +2,7 @@
 //! attached here, and the node's local knowledge.
 //!
 //! Planning uses no clock, no randomness and no kernel. The same input gives the same plan, in
-//! whatever order it arrived. The applier compares a plan with what is in force, and changes what
+//! whatever order it arrived. The applier compares a plan with the current state, and changes what
 //! differs.
 
 mod balance;
@@ -41,7 +41,8 @@ use shoal_model::messages::netstate::NetState;
 use shoal_model::network::MeshAddress;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// MTU of the mesh's device in bytes, over a path of 1500: WireGuard takes 80 with an IPv6 header.
+/// The MTU of the mesh device in bytes, for a path MTU of 1500. WireGuard's overhead is 80 bytes
+/// with an IPv6 header.
 pub const MESH_MTU: u32 = 1_420;
 
 /// Bytes of the mesh's MTU used by the tunnel for published ports: outer IPv4, UDP and VXLAN
@@ -118,8 +119,9 @@ pub(crate) struct ServicePlan {
     pub(crate) filter: nft::Model,
 }
 
-/// Plans only the services of a state. The plans of the old and new [parts that have
-/// changed](NetState::changed_parts) differ in the same way as the plans of the whole states.
+/// Plans only the services of a state. The difference between the plans for the old and new
+/// [parts that have changed](NetState::changed_parts) equals the difference between the plans for
+/// the whole states.
 pub(crate) fn plan_services(input: &PlanInput<'_>) -> ServicePlan {
     ServicePlan {
         ipv6: has_ipv6(input.state),

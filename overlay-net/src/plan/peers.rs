@@ -43,8 +43,8 @@ fn with_leases(
     mut peers: BTreeMap<NodeId, PeerPlan>,
 ) -> BTreeMap<NodeId, PeerPlan> {
     for lease in input.state.leases.values() {
-        // A lease in a network that is not sent to this node serves published ports only: its node
-        // is reached by its address in the mesh.
+        // If a lease's network is not sent to this node, the lease matters only for published
+        // ports. That traffic reaches the lease's node at its mesh address.
         let network = input.state.networks.get(&lease.network_id);
         let (Some(peer), Some(network)) = (peers.get_mut(&lease.node_id), network) else {
             continue;

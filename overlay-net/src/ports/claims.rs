@@ -27,8 +27,8 @@ struct Held {
 pub(crate) struct Claims(BTreeMap<HostPort, Held>);
 
 impl Claims {
-    /// Holds exactly these ports, and returns those that another process holds. Must be called
-    /// within a tokio runtime.
+    /// Reserves exactly these ports, and returns the ports that another process already uses. Must
+    /// be called within a tokio runtime.
     pub(crate) fn set(&mut self, wanted: &PortClaims) -> BTreeSet<HostPort> {
         let own = if wanted.values().any(|blocks| !blocks.is_empty()) {
             host_addresses().unwrap_or_else(|err| {
@@ -95,7 +95,7 @@ fn hold_everywhere(port: HostPort) -> io::Result<Held> {
     held(vec![all], BTreeSet::new(), proxy)
 }
 
-/// Listens at `at`, for IPv6 only, and passes everything on.
+/// Listens on `at`, for IPv6 only, and forwards all traffic to `to`.
 pub(crate) fn proxy(protocol: Protocol, at: SocketAddr, to: SocketAddr) -> io::Result<Proxy> {
     let socket = bind_shared(protocol.into(), at, true)?;
     match protocol {
@@ -126,9 +126,10 @@ fn held(
     Ok(Held { _sockets: sockets, addresses, _proxy: proxy })
 }
 
-/// A bound socket that does not listen: a connection that slips past NAT gets a reset, not a
-/// backlog. It may share its port with another one of ours as long as `SO_REUSEADDR` is set, and
-/// is not blocked by a former owner's connections in TIME_WAIT.
+/// Creates a socket that is bound but does not listen, so that a connection that bypasses NAT gets
+/// a reset instead of being queued in a backlog. As long as `SO_REUSEADDR` is set, it can share its
+/// port with another of our sockets, and is not blocked by a former owner's connections in
+/// TIME_WAIT.
 fn bound(protocol: Protocol, address: SocketAddr) -> io::Result<OwnedFd> {
     bind_shared(protocol.into(), address, !address.ip().is_unspecified())
 }

@@ -1,8 +1,8 @@
-//! A proxy for published ports where NAT can't serve them: at `[::1]`, and from IPv6 to a container
-//! without it.
+//! A proxy for published ports in the cases that NAT can't handle: connections to `[::1]`, and IPv6
+//! connections to a container without IPv6.
 //!
-//! IPv6 has no `route_localnet`: a packet from `::1` never leaves the loopback device, so NAT can't
-//! do it.
+//! IPv6 has no `route_localnet`. A packet from `::1` never leaves the loopback device, so NAT can't
+//! forward it to a container.
 
 use futures_util::FutureExt as _;
 use nix::sys::socket::{setsockopt, sockopt};
@@ -26,19 +26,20 @@ const CONNECTIONS_MAX: usize = 16_384;
 const UDP_CLIENTS_MAX: usize = 256;
 /// How long a backend may take to accept.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a UDP client may be silent.
+/// The idle timeout of a UDP client.
 const UDP_IDLE: Duration = Duration::from_secs(60);
 /// Bytes of the largest datagram.
 const DATAGRAM_BYTES_MAX: usize = 65_535;
 
-/// Serves one port; it ends, with its connections, when it is dropped.
+/// A proxy for one port. Dropping it stops the proxy and closes its connections.
 pub(crate) struct Proxy {
     /// Dropping the set ends the loop.
     serving: JoinSet<()>,
 }
 
 impl Proxy {
-    /// Serves a bound socket, which listens if it is TCP's. Must be called within a tokio runtime.
+    /// Starts serving a bound socket. A TCP socket must already be listening. Must be called within
+    /// a tokio runtime.
     pub(super) fn start(protocol: Protocol, socket: OwnedFd, to: SocketAddr) -> io::Result<Self> {
         let mut serving = JoinSet::new();
         match protocol {
@@ -57,8 +58,8 @@ impl Proxy {
     /// Stops the proxy. The port is free afterwards.
     pub(crate) async fn close(mut self) {
         self.serving.shutdown().await;
-        // The loops of UDP clients share the socket. They were aborted just now, and end at their
-        // next turn.
+        // The UDP clients' loops share the socket. They have just been aborted, so yield to let
+        // them finish.
         tokio::task::yield_now().await;
     }
 }
@@ -95,7 +96,7 @@ async fn accept(listener: TcpListener, to: SocketAddr) {
 
 async fn join(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
     let mut backend = timeout(CONNECT_TIMEOUT, TcpStream::connect(to)).await??;
-    // A client that has vanished must not keep its place for ever.
+    // Keepalives prevent a client that has vanished from occupying a connection slot forever.
     setsockopt(&client, sockopt::KeepAlive, &true)?;
     client.set_nodelay(true)?;
     backend.set_nodelay(true)?;
@@ -103,7 +104,7 @@ async fn join(mut client: TcpStream, to: SocketAddr) -> io::Result<()> {
     Ok(())
 }
 
-/// A UDP client: its socket to the backend, and the loop that brings answers.
+/// A UDP client, with its socket to the backend and the loop that forwards replies to it.
 struct Client {
     socket: Arc<UdpSocket>,
     answering: AbortHandle,
@@ -118,7 +119,7 @@ async fn pass_on(socket: Arc<UdpSocket>, to: SocketAddr) {
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(err) => {
-                // An ICMP error of an earlier answer: that client is gone.
+                // This is an ICMP error for an earlier reply, whose client is gone.
                 tracing::trace!(%to, %err, "a reply via [::1] was refused");
                 continue;
             }

@@ -1,11 +1,11 @@
 //! How published ports interact with the host's own processes.
 //!
-//! NAT takes packets before any socket sees them. So each port that the cluster publishes on this
-//! node is also bound, without listening. A process that tries to bind it finds it in use. If a
-//! process already uses the port, NAT leaves it alone, and the conflict is reported. `[::1]`, which
-//! NAT can't serve, gets a small proxy to 127.0.0.1.
+//! NAT redirects packets before any socket sees them. So each port that the cluster publishes on
+//! this node is also bound, without listening, and a process that tries to bind it finds it in use.
+//! If a process already uses the port, NAT does not redirect that port, and the conflict is
+//! reported. NAT can't serve `[::1]`, so a small proxy forwards from there to 127.0.0.1.
 //!
-//! All of it lives in netd: a port must not be free while the daemon restarts.
+//! All of this runs in netd, because a port must stay reserved while the daemon restarts.
 
 mod claims;
 mod loopback;
@@ -34,7 +34,8 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// Where the cluster publishes a port: on the addresses within these blocks; without any, on all.
+/// For each port that the cluster publishes, the address blocks on which it is published. An empty
+/// set means all addresses.
 pub type PortClaims = BTreeMap<HostPort, BTreeSet<IpNet>>;
 
 /// The ports that a node publishes for the cluster.

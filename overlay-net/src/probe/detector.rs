@@ -1,8 +1,8 @@
 //! Decides which peers are suspected to be down. It reads no clock: callers pass the time in.
 //!
-//! A node with many peers *rests* while it sends nothing into the mesh: it then asks only a few
-//! peers per period. The first packet, or a missing answer, brings the full rate back. Nobody is
-//! suspected during a rest.
+//! A node with many peers *rests* while it sends no traffic into the mesh, which means that it
+//! probes only a few peers per period. The first outgoing packet, or an unanswered probe, restores
+//! the full rate. No peer becomes a suspect during a rest.
 
 use super::sizes::SizeSearch;
 use shoal_model::NodeId;
@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-/// Peers that are probed at the full rate; with more of them all times grow, so that the number of
-/// packets does not.
+/// The maximum number of peers that are probed at the full rate. With more peers, all intervals are
+/// scaled up, so that the packet rate does not grow.
 const PEERS_AT_FULL_RATE: u32 = 200;
 
-/// Peers that are probed together, which saves wake-ups. During a rest, only so many are probed in
-/// each period, so a node with no more peers than this never rests.
+/// The number of peers that are probed together, which saves wake-ups. During a rest, only this
+/// many are probed in each period, so a node with no more peers than this never rests.
 const PEERS_PER_TURN: u32 = 4;
 /// A rest begins when there has been neither traffic nor a missing answer for this long.
 const REST_AFTER: Duration = Duration::from_secs(5);
@@ -27,7 +27,7 @@ const REST_PERIOD_MAX: Duration = Duration::from_secs(10);
 pub struct DetectorOptions {
     /// Each peer is probed once in this time.
     pub period: Duration,
-    /// A peer is suspected after this much silence.
+    /// A peer is suspected after it has not responded for this long.
     pub silence_max: Duration,
     /// A peer that never answered is suspected after this time: its first handshake may need a
     /// second try.
@@ -45,7 +45,7 @@ impl Default for DetectorOptions {
 }
 
 impl DetectorOptions {
-    /// The times for a number of peers.
+    /// Returns the timing, scaled for the given number of peers.
     fn for_peers(self, peers: usize) -> Self {
         let peers = u32::try_from(peers).unwrap_or(u32::MAX);
         let factor = peers.div_ceil(PEERS_AT_FULL_RATE).max(1);
@@ -56,11 +56,12 @@ impl DetectorOptions {
         }
     }
 
-    /// Silence that makes a peer count as lost when the node asks itself whether it is the one that
-    /// is cut off.
+    /// How long a peer must be unresponsive to count as lost, when this node checks whether it is
+    /// itself cut off.
     ///
-    /// Peers are probed at different moments of a period: of those that fell silent together, the
-    /// last has been silent for up to a period less than the first.
+    /// Peers are probed at different moments within a period. So if several become unreachable
+    /// together, the last one to be probed appears to have been unresponsive for up to one period
+    /// less than the first.
     fn doubt_after(&self) -> Duration {
         self.silence_max.saturating_sub(self.period + self.period / 4)
     }
@@ -70,7 +71,7 @@ impl DetectorOptions {
 const ANSWERS_TO_TRUST: u32 = 2;
 /// The number of recent round trips from which the median is computed.
 const ROUND_TRIPS_KEPT: usize = 64;
-/// Probes of a peer that may still be answered: 6.4 s of them.
+/// The maximum number of outstanding probes per peer, which covers 6.4 s.
 const PROBES_OPEN_MAX: usize = 32;
 
 /// The probe state of one peer.
@@ -129,7 +130,7 @@ pub struct Detector {
     doubts_itself: bool,
     /// The packet count that was last passed to [`Self::observe_traffic`].
     packets: Option<u64>,
-    /// When there last was a reason not to rest.
+    /// The last time that something prevented a rest.
     stirred_at: Duration,
     rests: bool,
 }
@@ -150,8 +151,8 @@ impl Detector {
         }
     }
 
-    /// Makes exactly `peers` the peers. Those that were known keep their history, unless their
-    /// address changed.
+    /// Replaces the set of peers. Peers that were already known keep their history, unless their
+    /// address has changed.
     pub fn set_peers(&mut self, now: Duration, peers: &BTreeMap<NodeId, Ipv4Addr>) {
         if self.peers.iter().map(|(id, peer)| (id, &peer.address)).eq(peers) {
             return;
@@ -178,8 +179,8 @@ impl Detector {
         }
     }
 
-    /// Takes over an earlier detector's findings about the present peers. They may be old, so the
-    /// first answer ends such a suspicion.
+    /// Adopts an earlier detector's findings about the current peers. The findings may be outdated,
+    /// so a single response clears an adopted suspicion.
     pub fn resume(&mut self, suspects: &BTreeSet<NodeId>, narrow: &BTreeMap<NodeId, u32>) {
         for (id, peer) in &mut self.peers {
             if suspects.contains(id) {
@@ -192,14 +193,14 @@ impl Detector {
         }
     }
 
-    /// Whether there are enough peers for a rest, so that [`Self::observe_traffic`] is worth a call
-    /// in each period.
+    /// Whether there are enough peers for a rest. Only then is it worth calling
+    /// [`Self::observe_traffic`] in each period.
     pub fn can_rest(&self) -> bool {
         self.peers.len() > PEERS_PER_TURN as usize
     }
 
-    /// Takes the number of packets, other than probes, that the node has ever sent into the mesh,
-    /// if that is known.
+    /// Records the total number of packets, other than probes, that the node has sent into the
+    /// mesh, if that number is known.
     pub fn observe_traffic(&mut self, now: Duration, packets: Option<u64>) {
         let is_still =
             std::mem::replace(&mut self.packets, packets) == packets && packets.is_some();
@@ -230,9 +231,9 @@ impl Detector {
         peers.div_ceil(PEERS_PER_TURN).min(most).max(1)
     }
 
-    /// Ends a rest. All peers then count as if they had answered until now, so that the unreachable
-    /// ones fall silent at the same time. A node that is itself cut off can then notice that before
-    /// it suspects any single peer.
+    /// Ends a rest. All peers are then treated as if they had responded until now, so that all
+    /// unreachable peers time out together. This lets a node that is itself cut off notice that
+    /// before it suspects any single peer.
     fn stir(&mut self, now: Duration) {
         self.stirred_at = now;
         if !std::mem::take(&mut self.rests) {
@@ -338,20 +339,20 @@ impl Detector {
         suspects.map(|(id, _)| *id).collect()
     }
 
-    /// The largest IP packet for each peer whose path does not take `SIZE_MAX`.
+    /// Returns the largest IP packet size for each peer whose path MTU is below `SIZE_MAX`.
     pub fn narrow(&self) -> BTreeMap<NodeId, u32> {
         let sizes = self.peers.iter().map(|(id, peer)| (*id, peer.sizes.size()));
         sizes.filter(|(_, size)| *size < super::SIZE_MAX).collect()
     }
 
-    /// Whether most peers are silent. This node then assumes that it is the one cut off, and adds
-    /// no new suspects.
+    /// Whether most peers are unresponsive. This node then assumes that it is itself cut off, and
+    /// adds no new suspects.
     pub fn doubts_itself(&self) -> bool {
         self.doubts_itself
     }
 
-    /// When [`Detector::tick`] is due next: for a probe, or because a peer will have been silent
-    /// for too long; `None`: there are no peers.
+    /// Returns when [`Detector::tick`] is next due, either to send a probe or because a peer will
+    /// have timed out. Returns `None` if there are no peers.
     pub fn next_at(&self, now: Duration) -> Option<Duration> {
         let probes = self.peers.values().map(|peer| peer.next_at);
         let trusted = self.peers.values().filter(|peer| !peer.suspect && !self.rests);
@@ -371,8 +372,8 @@ impl Detector {
         peers.map(|(id, peer)| (*id, peer.shown())).collect()
     }
 
-    /// Time in which this process did not run does not count as silence: answers may be waiting in
-    /// the socket unread.
+    /// Excludes time during which this process was not running from the peers' timeouts, because
+    /// their responses may be waiting unread in the socket.
     fn forgive_own_pause(&mut self, now: Duration) {
         let last = self.ticked_at.replace(now).unwrap_or(now);
         let pause = now.saturating_sub(last);

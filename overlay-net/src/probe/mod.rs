@@ -1,10 +1,11 @@
 //! Fast failure detection: finds peers in the mesh that do not answer.
 //!
-//! Suspicion is local to this node. It is never passed to another node; it only takes the suspect's
-//! tasks out of this node's virtual IPs and names until the suspect answers again
-//! ([`Outlook::rotation`]). Nothing is moved or replaced because of it: that is for the managers,
-//! which decide based on leases. [`Detector`] decides (no clock, no socket), [`Prober`] sends and
-//! receives, [`Responder`] answers others and lives in the process that outlives the daemon.
+//! Suspicion is local to this node, and is never passed to another node. Its only effect is to
+//! remove the suspect's tasks from this node's virtual IPs and DNS names until the suspect responds
+//! again ([`Outlook::rotation`]). It never causes a task to be moved or replaced: the managers
+//! decide that, based on leases. [`Detector`] makes the decisions, without a clock or a socket.
+//! [`Prober`] sends and receives probes. [`Responder`] replies to other nodes' probes, and runs in
+//! the process that outlives the daemon.
 
 mod detector;
 mod packet;

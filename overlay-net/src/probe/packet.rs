@@ -12,7 +12,7 @@
 /// UDP port of the responder at a node's mesh address.
 pub const PROBE_PORT: u16 = 51_821;
 
-/// Length of a packet without zeros behind it, in bytes.
+/// The length of a packet without padding, in bytes.
 pub(super) const PACKET_BYTES: usize = 32;
 /// Bytes of the IPv4 and UDP headers.
 const HEADERS_BYTES: usize = 28;

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 /// The nodes that this node suspects.
 pub type Suspects = Arc<BTreeSet<NodeId>>;
-/// The largest IP packet, in bytes, for each peer whose path does not take `SIZE_MAX`.
+/// The largest IP packet size, in bytes, for each peer whose path MTU is below `SIZE_MAX`.
 pub type Narrow = Arc<BTreeMap<NodeId, u32>>;
 
 /// Where a prober sends from.
@@ -32,8 +32,8 @@ pub struct ProberOptions {
     /// The mesh device, which is the only one that probes may leave by. It need not exist yet.
     pub device: String,
     pub detector: DetectorOptions,
-    /// The table and the name of the counter in it that shows traffic into the mesh. Without one,
-    /// the prober never rests.
+    /// The nftables table and counter that count traffic into the mesh. Without them, the prober
+    /// always probes at the full rate.
     pub traffic: Option<(String, &'static str)>,
 }
 
@@ -104,7 +104,7 @@ impl Prober {
         Self { shared, suspects, narrow, _loop: Arc::new(task) }
     }
 
-    /// Makes exactly `peers` (by their mesh addresses) the peers that are probed.
+    /// Replaces the set of peers to probe. `peers` contains their mesh addresses.
     pub fn set_peers(&self, peers: &BTreeMap<NodeId, Ipv4Addr>) {
         let now = self.shared.now();
         self.shared.detector().set_peers(now, peers);
@@ -169,8 +169,8 @@ impl Rounds {
         }
     }
 
-    /// Runs one round. Answers are read first, so that a late round does not overlook signs of life
-    /// in the socket.
+    /// Runs one round. Responses are read first, so that a delayed round does not overlook
+    /// responses that are waiting in the socket.
     fn turn(&mut self) {
         self.hear();
         self.count_traffic();
@@ -203,8 +203,8 @@ impl Rounds {
     fn count_traffic(&mut self) {
         let Some((table, counter)) = &self.options.traffic else { return };
         let now = self.shared.now();
-        // A resting prober wakes once per period, and must count the traffic each time. Its timer
-        // is not exact, so a count is due after half a period.
+        // A resting prober wakes once per period, and must read the traffic counter each time. Its
+        // timer is not exact, so a reading is already due after half a period.
         let is_due = now >= self.counted_at + self.options.detector.period / 2;
         if is_due && self.shared.detector().can_rest() {
             self.counted_at = now;
@@ -284,14 +284,15 @@ fn report(before: &BTreeSet<NodeId>, now: &BTreeSet<NodeId>) {
 fn open(address: Ipv4Addr, device: &str) -> io::Result<UdpSocket> {
     let socket = bound(address, 0)?;
     setsockopt(&socket, sockopt::BindToDevice, &OsString::from(device))?;
-    // A large probe must arrive in one piece, or not at all, whatever the route says.
+    // A large probe must never be fragmented, whatever the route's MTU is. It must arrive whole or
+    // not at all.
     let level = libc::IPPROTO_IP;
     let option = libc::IP_MTU_DISCOVER;
     set_number(&socket, level, option, libc::IP_PMTUDISC_PROBE)?;
     UdpSocket::from_std(socket)
 }
 
-/// A socket at an address that need not be the host's yet.
+/// Binds a socket to an address that need not be assigned to the host yet.
 pub(super) fn bound(address: Ipv4Addr, port: u16) -> io::Result<std::net::UdpSocket> {
     use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, socket};
     use std::os::fd::AsRawFd;

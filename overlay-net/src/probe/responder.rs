@@ -29,8 +29,8 @@ pub struct Responder {
 }
 
 impl Responder {
-    /// Answers at the node's mesh address, which need not be there yet. Must be called within a
-    /// tokio runtime.
+    /// Starts responding at the node's mesh address, which need not be assigned yet. Must be called
+    /// within a tokio runtime.
     ///
     /// # Errors
     /// When the port is in use.
@@ -55,7 +55,7 @@ async fn answer(socket: UdpSocket) {
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(err) => {
-                // An ICMP error of an earlier answer: that peer is gone.
+                // This is an ICMP error for an earlier reply, whose peer is gone.
                 tracing::trace!(%err, "an answer to a probe was refused");
                 continue;
             }

@@ -1,5 +1,5 @@
-//! Which tasks take new connections of a service, as one node sees it. Virtual IPs, ingress and DNS
-//! all use this rule.
+//! Decides which tasks of a service receive new connections, from one node's point of view. Virtual
+//! IPs, ingress and DNS all use this rule.
 
 use shoal_model::NodeId;
 use shoal_model::messages::netstate::NetEndpoint;
@@ -18,14 +18,15 @@ pub struct Outlook<'a> {
 }
 
 impl Outlook<'_> {
-    /// Those of a service's `members` that take new connections: the managers' list, minus tasks
-    /// elsewhere that can't be confirmed for want of a lease (only services whose tasks stop in a
-    /// partition: others may go on), minus the tasks of suspects, but at most half of those that
-    /// are left, rounded down. If the managers' list is empty, the members on nodes that the
-    /// managers don't hear take its place: trying them is better than refusing everybody.
+    /// Returns the `members` of a service that receive new connections. It starts from the
+    /// managers' list. If this node has no lease, it can't confirm tasks on other nodes, so it
+    /// removes them, but only for services whose tasks stop in a partition. It then removes the
+    /// tasks on suspected nodes, but at most half of the remaining tasks, rounded down. If the
+    /// managers' list is empty, the members on nodes that the managers can't reach are used
+    /// instead, because trying them is better than refusing every client.
     ///
-    /// The order of `members` decides which suspects stay when not all may go; callers pass them in
-    /// the order of their ids, so that every part of a node decides alike.
+    /// The order of `members` decides which suspected tasks stay when not all may be removed.
+    /// Callers pass them sorted by id, so that all components of a node make the same decision.
     pub fn rotation<'m>(
         &self,
         on_partition: OnPartition,
@@ -48,9 +49,9 @@ impl Outlook<'_> {
         rotation
     }
 
-    /// Those of `members` that the name of their service leads to: the [rotation](Self::rotation),
-    /// or else the tasks that answer although they are not ready. Those also come before tasks that
-    /// neither the managers nor this node can reach.
+    /// Returns the `members` that their service's name resolves to: the [rotation](Self::rotation),
+    /// or failing that, the tasks that are reachable but not ready. Those unready tasks also take
+    /// precedence over tasks that neither the managers nor this node can reach.
     pub fn behind_name<'m>(
         &self,
         on_partition: OnPartition,

@@ -1,8 +1,8 @@
 //! Finds the largest packet that reaches a peer. It reads no clock: callers pass the time in.
 //!
-//! Routers on the path may silently drop packets that are too large for them. So probes of full
-//! size go out beside the small ones; when the small ones are answered and the large ones are not,
-//! smaller packets are tried.
+//! Routers on the path may silently drop packets that are too large for them. So full-size probes
+//! are sent alongside the small ones. If the small probes are answered and the large ones are not,
+//! smaller sizes are tried.
 
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ impl SizeSearch {
         Self { at: 0, unanswered: 0, next_at: now, larger_at: now + LARGER_AFTER, open: None }
     }
 
-    /// Goes on from a size that an earlier search found.
+    /// Resumes the search from a size that an earlier search found.
     pub(super) fn resume(&mut self, size: u32) {
         self.at = SIZES.iter().position(|known| *known == size).unwrap_or(0);
     }
@@ -73,7 +73,8 @@ impl SizeSearch {
         Some(SIZES[place])
     }
 
-    /// Whether `sequence` was the probe under way, which got through.
+    /// Records a response. Returns whether `sequence` is the outstanding probe, whose size is then
+    /// confirmed.
     pub(super) fn answered(&mut self, now: Duration, sequence: u64) -> bool {
         let Some((_, place)) = self.open.take_if(|(open, _)| *open == sequence) else {
             return false;

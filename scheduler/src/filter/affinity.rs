@@ -12,8 +12,8 @@ use std::collections::BTreeMap;
 pub(crate) struct AffinityFilter<'a> {
     request: &'a TaskRequest,
     others: Vec<Presence<'a>>,
-    /// Whether the task is exempt from this filter, because it can run on one node only. A refusal
-    /// would not move it, but would cause an outage.
+    /// Whether the task is exempt from this filter, because it can run on only one node. Rejecting
+    /// that node would not move the task, but would cause an outage.
     is_exempt: bool,
 }
 
@@ -38,7 +38,8 @@ impl<'a> Presence<'a> {
         Self { relation, tasks }
     }
 
-    /// How many of the tasks count as near the node, by the label of the affinity.
+    /// Returns how many of the tasks are in the same affinity domain as the node, according to the
+    /// affinity's label.
     pub(crate) fn beside(&self, node: &Node) -> u32 {
         self.tasks.get(&self.relation.place_of(node)).copied().unwrap_or(0)
     }
@@ -54,9 +55,9 @@ impl<'a> AffinityFilter<'a> {
         Self { request, others, is_exempt }
     }
 
-    /// Each relation with how far a task on `node` is from meeting it: the tasks that it should be
-    /// apart from, or 1 if it is not near. A task of the service itself on `leaving` does not
-    /// count.
+    /// Returns each relation with the number of violations for a task on `node`. For anti-affinity,
+    /// that is the number of tasks that it should be apart from. For affinity, it is 1 if the task
+    /// is not near the other service. The service's own task on `leaving` is not counted.
     pub(crate) fn misses(
         &self,
         node: &Node,
@@ -71,13 +72,14 @@ impl<'a> AffinityFilter<'a> {
         })
     }
 
-    /// The sum of [`Self::misses`] over the rules, or else over the preferences.
+    /// Returns the sum of [`Self::misses`] over the hard rules if `of_rules` is set, and otherwise
+    /// over the preferences.
     pub(crate) fn missed(&self, of_rules: bool, node: &Node, leaving: Option<&Node>) -> u32 {
         let chosen = self.misses(node, leaving).filter(|(it, _)| it.is_rule() == of_rules);
         chosen.fold(0, |sum, (_, misses)| sum.saturating_add(misses))
     }
 
-    /// How badly a new task on the node would miss the preferences.
+    /// Returns how badly a new task on the node would violate the affinity preferences.
     pub(crate) fn rank(&self, candidate: Candidate<'_>) -> u16 {
         let node = candidate.node.node().filter(|_| !self.others.is_empty());
         node.map_or(0, |node| self.missed(false, node, None).try_into().unwrap_or(u16::MAX))

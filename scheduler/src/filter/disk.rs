@@ -1,4 +1,5 @@
-//! The node is not nearly out of disk, or the task is not new to it.
+//! The filter that rejects nodes that are nearly out of disk space, unless the task is not new to
+//! the node.
 
 use super::rule::{Filter, names};
 use crate::cluster::Cluster;
@@ -8,8 +9,9 @@ use shoal_model::NodeId;
 use shoal_model::cluster::node::DiskShortage;
 use shoal_model::task::RefusalKind;
 
-/// A node that is short of disk still takes a task whose data it has, or whose predecessor it ran.
-/// A refusal would free nothing there, and would turn an update or a restart into an outage.
+/// A node that is low on disk space still accepts a task whose data it has, or whose predecessor it
+/// ran. Rejecting such a task would free no space, and would turn an update or a restart into an
+/// outage.
 pub(super) struct DiskFilter {
     exempt: Vec<NodeId>,
 }

@@ -74,9 +74,10 @@ impl<'a> Filters<'a> {
         }
     }
 
-    /// The filters whose answer changes with what runs on the node. The others are answered by the
-    /// eligibility bits, the set of nodes that take tasks, and the home of the slot. Any task of a
-    /// group may get this node, so a shortage of disk has no exceptions here.
+    /// Applies the filters whose result depends on what runs on the node. The other filters are
+    /// covered by the eligibility bits, the set of nodes that accept tasks, and the location of the
+    /// slot's data. Any task of a group may get this node, so the disk filter allows no exceptions
+    /// here.
     pub(crate) fn capacity(&self, candidate: Candidate<'_>) -> bool {
         candidate.node.disk_shortage().is_none()
             && self.network.admits(candidate)
@@ -124,7 +125,8 @@ impl<'a> Filters<'a> {
             .collect()
     }
 
-    /// The refusal of the nodes that lack the task's data, whatever else speaks against them.
+    /// Returns the volume filter's refusal of the nodes that lack the task's data, regardless of
+    /// any other reasons to reject them.
     pub(crate) fn volume_refusal<'n>(
         &self,
         candidates: impl Iterator<Item = Candidate<'n>>,
@@ -134,8 +136,9 @@ impl<'a> Filters<'a> {
         (!nodes.is_empty()).then(|| refusal(&self.volume, &nodes))
     }
 
-    /// The path filter's refusal of the node that the task is pinned to. If the filter admits that
-    /// node, this is its refusal of the candidates that lack the data of the task's binds.
+    /// Returns the path filter's refusal of the node that the task is pinned to. If the filter
+    /// admits that node, returns its refusal of the candidates that lack the data of the task's
+    /// bind mounts.
     pub(crate) fn path_refusal<'n>(
         &self,
         pinned: Candidate<'_>,

@@ -1,4 +1,5 @@
-//! The node has the sources of the task's binds, and the data that was written to them.
+//! The filter for nodes that have the source paths of the task's bind mounts, and the data that was
+//! written to them.
 
 use super::rule::{Filter, names};
 use crate::cluster::Cluster;

@@ -94,7 +94,7 @@ impl Filter for ResourceFilter {
     }
 }
 
-/// `0.5`, `2`: billionths of a CPU for people, rounded up to thousandths.
+/// Formats nano-CPUs for display, such as `0.5` or `2`, rounded up to thousandths.
 fn cores(nano_cpus: i64) -> String {
     let milli = nano_cpus.saturating_add(999_999) / 1_000_000;
     let text = format!("{}.{:03}", milli / 1_000, milli % 1_000);

@@ -3,7 +3,7 @@
 use crate::node::{Candidate, NodeEntry};
 use shoal_model::task::RefusalKind;
 
-/// Names that a refusal lists before it says "and n more".
+/// The maximum number of names that a refusal lists before it says "and n more".
 pub(super) const NAMES_MAX: usize = 3;
 
 /// One reason for which a node can't take a task.
@@ -11,7 +11,8 @@ pub(crate) trait Filter {
     fn kind(&self) -> RefusalKind;
     /// Whether the node may take the task.
     fn admits(&self, candidate: Candidate<'_>) -> bool;
-    /// Reason and fix for the nodes that it refused; never called with none.
+    /// Returns the reason and the suggested fix for the nodes that this filter rejected. Never
+    /// called with an empty list.
     fn explain(&self, refused: &[&NodeEntry]) -> (String, String);
 }
 

@@ -9,8 +9,8 @@ pub(super) struct TieFilter<'a>(pub(super) Option<&'a Tie>);
 
 impl Filter for TieFilter<'_> {
     fn kind(&self) -> RefusalKind {
-        // Once a group has its node, it stays there as data does, so the refusal is reported like
-        // that of a volume.
+        // Once a group has its node, it is pinned there just as data is, so the refusal is reported
+        // like a volume refusal.
         let has_node = self.0.is_some_and(|tie| !tie.nodes.is_empty());
         if has_node { RefusalKind::Volume } else { RefusalKind::Affinity }
     }

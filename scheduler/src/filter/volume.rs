@@ -1,4 +1,4 @@
-//! The slot's volumes are where the task would run.
+//! The filter for nodes that have the volumes of the task's slot.
 
 use super::rule::{Filter, names};
 use crate::cluster::Cluster;
@@ -12,8 +12,8 @@ pub(super) struct VolumeFilter<'a> {
     request: &'a TaskRequest,
     /// The task's volumes, each with the names of the first few nodes that have it.
     homes: Vec<(Home<'a>, Vec<String>)>,
-    /// Advice on how the user can fetch the volume that holds the task back, or let the task do
-    /// without it.
+    /// Advice on how the user can move the volume that blocks the task, or let the task run without
+    /// it.
     way_out: String,
 }
 
@@ -69,9 +69,9 @@ impl Filter for VolumeFilter<'_> {
     }
 }
 
-/// What the user can do if tasks can't use a volume on its primary node. It suggests a command that
-/// is accepted in that state, and loses the least data. `holder` is `None` if it was removed.
-/// `is_ambiguous`: other volumes have that name.
+/// Returns advice for when tasks can't use a volume on its primary node. It suggests the command
+/// that is accepted in that state and loses the least data. `holder` is the primary node, or `None`
+/// if that node was removed. `is_ambiguous` says that other volumes have the same name.
 pub fn way_out(volume: &Volume, holder: Option<&Node>, is_ambiguous: bool) -> String {
     let node = holder.map_or_else(|| volume.node_id.to_string(), Node::display_name);
     let name = if is_ambiguous { format!("{}@{node}", volume.name) } else { volume.name.clone() };

@@ -1,5 +1,5 @@
-//! The certificates of web sites: the local CA, signing requests for public ones, and
-//! reading what others issued.
+//! Certificates for web sites: the local CA, signing requests for public CAs, and parsing of
+//! certificates that others have issued.
 
 use super::{Authority, CaError, Issuer, critical, extension, period};
 use crate::root_key::RootKey;
@@ -30,9 +30,10 @@ use x509_cert::request::{CertReq, CertReqInfo, ExtensionReq, Version};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const LOCAL_VALIDITY: Duration = DAY.saturating_mul(90);
-/// A certificate with a shorter life is renewed after half of it, and any other after two thirds.
+/// A certificate whose lifetime is shorter than this is renewed after half of its lifetime. Any
+/// other is renewed after two thirds.
 const SHORT_LIFE: Duration = DAY.saturating_mul(10);
-/// How long before its end the owner of a certificate from a secret is warned, at most.
+/// The maximum advance warning before a certificate that was loaded from a secret expires.
 const WARNING_MAX: Duration = DAY.saturating_mul(21);
 /// The maximum size of a site's certificate chain. Real chains have less than 10 KiB, and each is
 /// sent to every ingress node.
@@ -61,7 +62,7 @@ impl From<der::Error> for SiteError {
     }
 }
 
-/// A certificate whose key fits, and the hosts that it names.
+/// A certificate with its matching key, and the host names that it covers.
 #[derive(Debug, Clone)]
 pub struct Site {
     pub issued: Issued,
@@ -167,8 +168,8 @@ pub fn signing_request(key_der: &[u8], host: &str) -> Result<Vec<u8>, X509Error>
     Ok(CertReq { info, algorithm: SIGNATURE_ALGORITHM, signature }.to_der()?)
 }
 
-/// Makes the root of a local CA. Whoever trusts it trusts it for private names only, even if
-/// its key is stolen.
+/// Creates the root of a local CA. The root is constrained to private names, so clients that trust
+/// it accept no other names, even if its key is stolen.
 pub fn local_root(cluster_id: ClusterId, now: Timestamp) -> Result<RootCa, X509Error> {
     let key = KeyPair::generate()?;
     let name = x509::name(&[(CN, "Shoal local authority"), (O, &cluster_id.to_string())])?;
@@ -250,8 +251,8 @@ pub fn issue_for(
     Ok(Site::new(vec![leaf.into()], &key.pkcs8_der, CertificateSource::Local)?.issued)
 }
 
-/// Makes a certificate for `host` that is signed by its own new key. Nobody trusts it, so it lasts
-/// as long as a root, and is never renewed.
+/// Creates a self-signed certificate for `host` with a new key. No client trusts it, so it is valid
+/// for as long as a root, and is never renewed.
 pub fn temporary(host: &str, now: Timestamp) -> Result<Temporary, X509Error> {
     let extensions = vec![
         critical(&BasicConstraints { ca: false, path_len_constraint: None })?,
@@ -261,8 +262,8 @@ pub fn temporary(host: &str, now: Timestamp) -> Result<Temporary, X509Error> {
     self_signed("Shoal temporary certificate", extensions, now)
 }
 
-/// Makes a new key and its certificate, for a person's login. The cluster knows the certificate by
-/// its digest, and alone decides how long it is accepted.
+/// Creates a new key and its certificate, for a user's login. The cluster identifies the
+/// certificate by its digest, and only the cluster decides how long it is accepted.
 pub fn client_certificate(now: Timestamp) -> Result<Temporary, X509Error> {
     let extensions = vec![
         critical(&BasicConstraints { ca: false, path_len_constraint: None })?,

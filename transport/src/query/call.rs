@@ -14,11 +14,11 @@ const ERROR_LENGTH_MAX: usize = 1_024;
 /// The checked frames of a stream. An error is the last item.
 type Answers<T> = BoxStream<'static, Result<T, RpcError>>;
 
-/// A question that was sent, and whose answer has many frames. Dropping it ends the node's work.
+/// A query that was sent, and whose response has many frames. Dropping it cancels the node's work.
 pub struct Call<Q> {
     pub(super) query: Q,
     pub(super) stream: RpcStream,
-    /// The permits that count this call against its user's share of calls.
+    /// The permits that count this call against its user's quota.
     pub(super) permits: Option<[Permit; 2]>,
 }
 
@@ -39,7 +39,7 @@ impl<Q: NodeQuery> Call<Q> {
         stream::try_unfold(self, next).boxed()
     }
 
-    /// As [`Self::into_stream`], for a caller that has more to send. The node may stop once the
+    /// Like [`Self::into_stream`], for a caller that has more to send. The node may stop once the
     /// sender is dropped.
     pub fn split(self) -> (RpcSender, Answers<Q::Answer>) {
         let (sender, receiver) = self.stream.split();
@@ -54,7 +54,7 @@ impl<Q: NodeQuery> Call<Q> {
         (sender, answers.boxed())
     }
 
-    /// The byte streams below, for a call that goes on as a tunnel.
+    /// Returns the underlying byte streams, for a call that continues as a tunnel.
     ///
     /// # Errors
     /// The call broke.
@@ -65,8 +65,7 @@ impl<Q: NodeQuery> Call<Q> {
     }
 }
 
-/// The node's end of a question with one answer: reads the request, and replies with the result of
-/// `work`.
+/// Serves a query with a single response: reads the request, and replies with the result of `work`.
 ///
 /// # Errors
 /// The call broke.

@@ -1,10 +1,10 @@
 //! Sends nodes a [`NodeQuery`](shoal_model::rpc::query::NodeQuery). Every query from a manager to a
 //! bulk port goes through this module, from the manager's loops as well as from the API.
 //!
-//! * [`Nodes`] sends the query, enforces its deadline, and lets it check the answer.
+//! * [`Nodes`] sends the query, enforces its deadline, and has the query validate the response.
 //! * [`Directory`] says where a node is and whether it is down. The manager implements it from its
 //!   own copy of the store, so a query needs no quorum.
-//! * [`OwnNode`] answers the queries to this node without the network, also outside of a cluster.
+//! * [`OwnNode`] serves queries to this node without using the network, even outside a cluster.
 //! * [`CallShare`] bounds the calls that are open for one user.
 
 mod call;

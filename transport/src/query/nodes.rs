@@ -26,7 +26,7 @@ pub trait Directory: Send + Sync {
     fn locate(&self, node_id: NodeId, even_if_down: bool) -> Result<Location, RpcError>;
 }
 
-/// Where a node's bulk port may be, and what the node must prove there.
+/// The possible addresses of a node's bulk port, and the identity that the node must prove.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Location {
     /// The possible addresses of the bulk port, in the order in which they are tried.
@@ -34,26 +34,27 @@ pub struct Location {
     pub expect: Expect,
 }
 
-/// Answers the questions to this node.
+/// Serves the queries that are addressed to this node.
 pub trait OwnNode: Send + Sync {
     /// Serves one call, as the bulk port does for a manager.
     fn serve(&self, method: Method, stream: RpcStream) -> BoxFuture<'_, Result<(), StreamError>>;
 }
 
-/// A manager's way to the other nodes.
+/// What a manager needs in order to query the other nodes.
 #[derive(Clone)]
 pub struct OtherNodes {
     pub directory: Arc<dyn Directory>,
     pub calls: Arc<dyn Connector>,
-    /// Makes the calls of questions with [`NodeQuery::IS_LONG`].
+    /// The connector for queries with [`NodeQuery::IS_LONG`].
     pub long_calls: Arc<dyn Connector>,
 }
 
-/// The nodes that this one can ask. In all methods, the node `None` is this one, which need not be
-/// in a cluster.
+/// The nodes that this node can query. In all methods, a node of `None` means this node, which need
+/// not be in a cluster.
 ///
-/// This node is never down and has no deadline, because the caller would not get a better answer
-/// anywhere else. The messages of errors call the node "it", and leave its name to the caller.
+/// This node never counts as down, and queries to it have no deadline, because the caller would not
+/// get a better response anywhere else. Error messages refer to the node as "it", and leave it to
+/// the caller to add the node's name.
 #[derive(Clone)]
 pub struct Nodes {
     /// `None` outside of a cluster.
@@ -61,12 +62,13 @@ pub struct Nodes {
     pub own: Arc<dyn OwnNode>,
     /// `None` unless this node runs a manager.
     pub others: Option<OtherNodes>,
-    /// Set if the questions are those of a user who is no admin.
+    /// The user's quota, if the queries are made for a user who is not an admin.
     pub share: Option<CallShare>,
 }
 
 impl Nodes {
-    /// Asks a question that has one answer. The deadline holds for each of the node's addresses.
+    /// Sends a query that has a single response. The deadline applies separately to each of the
+    /// node's addresses.
     ///
     /// # Errors
     /// The node's own error, or `Unavailable` if it gives no answer.
@@ -101,7 +103,7 @@ impl Nodes {
         nodes.iter().zip(answers).collect()
     }
 
-    /// Sends a question whose answer is a stream. The deadline holds until it is sent.
+    /// Sends a query whose response is a stream. The deadline applies only until the query is sent.
     ///
     /// # Errors
     /// The node can't be reached.
@@ -113,8 +115,8 @@ impl Nodes {
         within(self.deadline(node, &query), self.send(node, query)).await
     }
 
-    /// As [`Self::open`], for a node that begins its answer at once. The deadline also holds for
-    /// that first frame.
+    /// Like [`Self::open`], for a node that starts its response at once. The deadline also applies
+    /// to that first frame.
     ///
     /// # Errors
     /// The node's own error, or `Unavailable` if it gives no answer.
@@ -181,8 +183,9 @@ impl Nodes {
         let mut stream = match self.other(node) {
             Some(node_id) => {
                 let (connector, location) = self.locate(node_id, &query)?;
-                // All calls to a node wait for one dial, so that must go on while this caller is
-                // not polled, as happens when its client stops reading.
+                // All calls to a node share one dial. So the dial runs in its own task, to make
+                // progress even while this caller is not polled, as happens when its client stops
+                // reading.
                 let dial = shoal_spawn::spawn(connect_anywhere(connector, location, Q::METHOD));
                 AbortOnDropHandle::new(dial).await.map_err(|_| hung_up())??
             }
@@ -226,8 +229,9 @@ async fn connect(
     opened.map_err(|err| unavailable(format!("it does not answer: {}", chain(&err))))
 }
 
-/// The outer error is the call's, and the inner one is the node's. The stream stays open until the
-/// answer has come, because a node may take its end to mean that the caller has given up.
+/// Sends the query and receives the response. The outer error is a failure of the call, and the
+/// inner error comes from the node. The stream stays open until the response arrives, because a
+/// node may interpret its closing as cancellation.
 async fn exchange<Q: NodeQuery>(
     mut stream: RpcStream,
     query: &Q,

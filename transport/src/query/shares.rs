@@ -21,7 +21,7 @@ pub struct CallShares {
     long: OpenCalls,
 }
 
-/// The part of [`CallShares`] that one user has.
+/// One user's quota within [`CallShares`].
 #[derive(Clone)]
 pub struct CallShare {
     pub all: Arc<CallShares>,

@@ -1,10 +1,10 @@
 //! Unpacks the archive that `cp` receives from a container. The archive is untrusted, and the user
 //! is often root.
 //!
-//! Nothing is written outside the one name that the user asked for. No symbolic link is followed,
-//! whether it is from the archive or was there before, and no existing file is written to: it is
-//! replaced. Devices are never made. The engine's extractor does not fit: it follows links inside
-//! its root, and here the root holds the user's files.
+//! Nothing is written outside the destination that the user asked for. Symbolic links are never
+//! followed, whether they come from the archive or already existed. An existing file is replaced,
+//! never written to. Devices are never created. The engine's extractor is unsuitable because it
+//! follows links inside its root, and here the root contains the user's files.
 
 use crate::error::{CliError, Result};
 use nix::errno::Errno;
@@ -19,7 +19,8 @@ use std::io::{self, BufRead, Read, Seek, SeekFrom};
 use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 
-/// Memory for the entries that are remembered until the end: enough for some millions of files.
+/// Memory limit for the entries that are tracked until the extraction ends: enough for a few
+/// million files.
 const REMEMBERED_BYTES_MAX: usize = 1 << 30;
 
 /// Opens a directory that the user may not be allowed to list.
@@ -32,7 +33,8 @@ const SEARCH_ONLY: OFlag = OFlag::O_RDONLY;
 pub(crate) struct Extraction {
     /// An existing directory.
     pub(crate) dir: PathBuf,
-    /// The name at the top of every entry; empty if the archive holds the content of a directory.
+    /// The first path component of every entry; empty if the archive contains a directory's
+    /// content.
     pub(crate) from: PathBuf,
     /// The name that replaces `from` in `dir`.
     pub(crate) to: PathBuf,
@@ -65,8 +67,8 @@ impl Extraction {
                 Kind::CharDevice | Kind::BlockDevice => {
                     eprintln!("WARNING: skipped the device {path:?}")
                 }
-                // macOS can't make a pipe in an open directory, and a path might lead through a
-                // link.
+                // macOS can't create a FIFO relative to an open directory, and creating it by path
+                // might follow a symlink.
                 Kind::Fifo if cfg!(not(target_os = "linux")) => {
                     eprintln!("WARNING: skipped the pipe {path:?}")
                 }
@@ -86,7 +88,8 @@ impl Extraction {
             }
             Ok(())
         });
-        // Last, since a directory may be read-only, and its entries change its time.
+        // Directories are finalized last, because a directory may be read-only, and creating
+        // entries in it changes its mtime.
         let finish = |(path, entry): &(PathBuf, Entry)| {
             self.set_attributes(&self.open_dir(path)?.into(), entry)
         };
@@ -107,7 +110,7 @@ impl Extraction {
         }
     }
 
-    /// Opens a directory below `dir` step by step, and makes what is missing.
+    /// Opens a directory below `dir` one component at a time, and creates missing directories.
     fn open_dir(&self, path: &Path) -> io::Result<OwnedFd> {
         let flags = OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let mut dir = nix::fcntl::open(&self.dir, flags | SEARCH_ONLY, Mode::empty())?;
@@ -169,7 +172,8 @@ impl Extraction {
     }
 }
 
-/// Makes the entry under another name first, so that a broken transfer leaves the old file whole.
+/// Creates the entry under a temporary name first, so that an interrupted transfer leaves the old
+/// file intact.
 fn replace(
     dir: &OwnedFd,
     name: &Path,

@@ -20,7 +20,7 @@ pub(crate) async fn download(call: Call, to: Option<&Path>) -> Result<()> {
     save(Box::pin(call.chunks()), to).await
 }
 
-/// Like [`download`], for an archive that comes in another way.
+/// Like [`download`], but takes the archive as a stream instead of a request.
 pub(crate) async fn save(chunks: BoxFuture<'_, Result<Chunks>>, to: Option<&Path>) -> Result<()> {
     let Some(path) = to else {
         if io::stdout().is_terminal() {
@@ -63,7 +63,8 @@ pub(crate) async fn unpack(chunks: Chunks, extraction: Extraction) -> Result<()>
     extracting.await.map_err(protocol)?.and(received)
 }
 
-/// Copies a response to its end. The writes block: a client has nothing else to do meanwhile.
+/// Writes the whole response to `out`. Blocking writes are fine, because the client has nothing
+/// else to do meanwhile.
 pub(crate) async fn write_all(mut chunks: Chunks, out: &mut dyn Write) -> Result<()> {
     while let Some(chunk) = chunks.next().await {
         let written = out.write_all(&chunk.map_err(protocol)?).and_then(|()| out.flush());

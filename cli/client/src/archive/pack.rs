@@ -1,4 +1,4 @@
-//! Packs the user's files while the request that carries them is under way.
+//! Packs the user's files into an archive while it is being uploaded.
 
 use crate::client::Chunks;
 use crate::error::{CliError, Result};
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use tokio::io::AsyncRead;
 use tokio_util::io::ReaderStream;
 
-/// Bytes of one piece of an archive on its way to the daemon.
+/// Size of each chunk of an archive that is uploaded to the daemon.
 const PIECE_BYTES: usize = 256 << 10;
 
 pub(crate) fn pieces(reader: Box<dyn AsyncRead + Send + Unpin>) -> Chunks {
@@ -39,8 +39,8 @@ pub(crate) fn pack(source: PathBuf, name: PathBuf) -> Chunks {
     })
 }
 
-/// An archive of a directory without what its `.dockerignore` excludes. Nothing is read before it
-/// is wanted.
+/// Returns an archive of a directory, without the files that its `.dockerignore` excludes. Files
+/// are read lazily.
 pub(crate) fn directory(dir: &Path) -> Result<Chunks> {
     let root = Root::open(dir).map_err(CliError::file("open the context", dir))?;
     let fill = move |sink: &mut Sink<'_>| {
@@ -62,7 +62,7 @@ pub(crate) fn private_files(files: Vec<(String, Vec<u8>)>) -> Chunks {
     })
 }
 
-/// An archive of the entries that `fill` gives. Its error breaks the request off.
+/// Returns an archive of the entries that `fill` produces. An error from `fill` aborts the request.
 pub(crate) fn chunks(
     fill: impl FnOnce(&mut Sink<'_>) -> io::Result<()> + Send + 'static,
 ) -> Chunks {

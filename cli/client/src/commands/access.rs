@@ -51,8 +51,8 @@ async fn open(client: &Client, args: OpenArgs) -> Result<()> {
     Ok(())
 }
 
-/// Fails unless every manager is in the `wanted` state. `otherwise` follows the name of one that is
-/// not.
+/// Fails unless every manager is in the `wanted` state. The error has a line for each manager that
+/// is not, with `otherwise` after its name.
 fn require_all(report: &PortReport, wanted: ListenerState, otherwise: &str) -> Result<()> {
     let others = report.listeners.iter().filter(|listener| listener.state != wanted);
     let lines: String = others

@@ -20,10 +20,10 @@ use std::time::Duration;
 
 const TAIL_RECORDS: usize = 100;
 const HEADINGS: [&str; 7] = ["TIME", "MANAGER", "USER", "FROM", "ACTION", "OBJECT", "OUTCOME"];
-/// So many rows are measured together before they are printed.
+/// How many rows are buffered to compute column widths before they are printed.
 const WAITING_ROWS_MAX: usize = 1_000;
 const COLUMN_GAP: usize = 3;
-/// Equal records of terminals and copies within this time are taken for those of one command.
+/// Identical exec and copy records within this interval are assumed to come from one command.
 const ONE_COMMAND: Duration = Duration::from_secs(2);
 
 pub(crate) async fn dispatch(client: &Client, mut args: AuditArgs) -> Result<()> {
@@ -88,20 +88,20 @@ fn warn_of(node: &SilentNode) {
     eprintln!("WARNING: the audit records of `{}` are missing: {}", node.node, node.error);
 }
 
-/// Fails if some managers have not answered, so that a script does not take a part of the audit
-/// records for all of them.
+/// Fails if some managers have not responded, so that a script does not mistake partial audit
+/// records for complete ones.
 fn whole(is_whole: bool) -> Result<()> {
     is_whole
         .then_some(())
         .ok_or_else(|| CliError::refused("not all managers have answered: see `shoal node ls`"))
 }
 
-/// A table that is printed bit by bit. Its columns never get narrower.
+/// A table that is printed incrementally. Its columns never get narrower.
 #[derive(Default)]
 struct Table {
     rows: Vec<[String; 7]>,
     widths: [usize; 7],
-    /// The last record that has a row, without its id and its time; and that time.
+    /// The last record that got a row, with its id and time cleared, and the time of that record.
     last: Option<(AuditRecord, Timestamp)>,
 }
 

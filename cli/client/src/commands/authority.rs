@@ -16,14 +16,14 @@ use shoal_wire::docker::value::Sensitive;
 use std::path::Path;
 use std::time::Duration;
 
-/// Time between two looks at a rotation.
+/// Interval at which a rotation's progress is polled.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 
 async fn inspect(client: &Client) -> Result<Swarm> {
     client.get(&["swarm"]).query(&[(AS_FIELDS, true)]).json().await
 }
 
-/// Sends the settings of `swarm` back.
+/// Writes the settings in `swarm` back to the daemon.
 async fn write(client: &Client, swarm: &Swarm, rotate_unlock_key: bool) -> Result<()> {
     let query = (("version", swarm.version.index), ("rotateManagerUnlockKey", rotate_unlock_key));
     client.post(&["swarm", "update"]).query(&query).body(&swarm.spec).send().await
@@ -109,7 +109,7 @@ pub(crate) async fn unlock_key(client: &Client, rotate: bool, quiet: bool) -> Re
             print("Successfully rotated manager unlock key.\n\n")?;
         }
     }
-    // The key is in force once the response ends. It is shown first, in case the daemon dies in
+    // The key takes effect once the response ends. Print it before that, in case the daemon dies in
     // between.
     let mut chunks = client.get(&["swarm", "unlockkey"]).chunks().await?;
     let mut received = Vec::new();

@@ -33,7 +33,7 @@ pub(super) async fn write(client: &Client, args: BackupArgs) -> Result<()> {
     }
     let backup = fetch(client, &key_file, &file, force).await;
     if is_new && backup.is_err() {
-        // The new key is removed again, because no backup was sealed with it.
+        // Remove the new key file, because no backup was encrypted with that key.
         fs::remove_file(&key_file).map_err(CliError::file("remove", &key_file))?;
     } else if is_new {
         eprintln!(
@@ -137,8 +137,8 @@ fn show(state: &StateSummary) -> Result<()> {
     ))
 }
 
-/// No secret exists yet, so its content comes from a file, or from the variables that restic itself
-/// would read.
+/// The cluster has no secret with the credentials yet, so they are read from a file, or from the
+/// environment variables that restic itself would read.
 fn read_credentials(file: Option<&Path>) -> Result<Sensitive> {
     if let Some(file) = file {
         return fs::read_to_string(file).map(Sensitive).map_err(CliError::file("read", file));

@@ -5,26 +5,28 @@ use shoal_model::Timestamp;
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// A stream is asked for again from this long before its newest line. That covers lines that were
-/// on their way, and nodes whose clocks differ.
+/// A resumed stream starts this long before its newest printed line. That covers lines that were in
+/// transit, and clock skew between nodes.
 const OVERLAP: Duration = Duration::from_secs(120);
 
 /// The time of a source's newest line, and how many of its lines have that time.
 type Mark = (Timestamp, usize);
 
-/// A source is whatever sends its lines in the order of their times, such as one output of one
-/// task.
+/// Tracks the position in each source. A source is anything that sends its lines in time order,
+/// such as one output stream of one task.
 #[derive(Default)]
 pub(super) struct Bookmark {
     /// When the stream was first asked for.
     began: Option<Timestamp>,
     printed: HashMap<String, Mark>,
-    /// What was printed before the stream broke, and is going to come again.
+    /// The lines that were printed before the stream broke, and that the resumed stream will
+    /// repeat.
     repeated: HashMap<String, Mark>,
 }
 
 impl Bookmark {
-    /// Call it before each request. It changes the `since` and the `tail` of each but the first.
+    /// Call this before each request. For every request but the first, it adjusts `since` and
+    /// `tail` so that the stream resumes.
     pub(super) fn open<T>(
         &mut self,
         now: Timestamp,

@@ -1,4 +1,5 @@
-//! `build`: packs the context and follows the daemon's builder. Hanging up cancels the build.
+//! `build`: packs the context and shows the progress of the daemon's builder. Disconnecting cancels
+//! the build.
 
 use crate::archive::pack::chunks;
 use crate::args::build::BuildArgs;
@@ -32,7 +33,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::time::MissedTickBehavior;
 
-/// Enough of standard input to tell an archive from a Dockerfile: more than a block of bzip2.
+/// How much of standard input is read to tell an archive from a Dockerfile: more than one bzip2
+/// block.
 const PEEK_BYTES: u64 = 1 << 20;
 const REDRAW_PERIOD: Duration = Duration::from_millis(100);
 /// The size limit for a build's secrets. It is small because they are sent in an HTTP header.
@@ -116,8 +118,8 @@ async fn check_once(client: &Client, args: &BuildArgs, upload: Upload) -> Result
     if result == Some(Aux::Checked { warnings: 0 }) { Ok(()) } else { Err(CliError::Exit(1)) }
 }
 
-/// Has the daemon find out whether a build would get its images. Of the files, only the Dockerfile
-/// is sent.
+/// Asks the daemon to check that the images a build needs are available to it. The Dockerfile is
+/// the only file sent.
 pub(crate) async fn check_images(client: &Client, args: &BuildArgs) -> Result<()> {
     if is_remote(args) {
         return Ok(());
@@ -144,7 +146,7 @@ fn is_remote(args: &BuildArgs) -> bool {
 /// The result of one request to a builder.
 struct Built {
     id: String,
-    /// Standard output has carried an archive.
+    /// Whether an archive was written to standard output.
     took_stdout: bool,
 }
 
@@ -172,8 +174,8 @@ async fn build_once(client: &Client, args: &BuildArgs, upload: Upload) -> Result
     Ok(Built { id, took_stdout })
 }
 
-/// Builds an image without printing anything, and returns its id. `hear` gets each message about
-/// the steps.
+/// Builds an image without printing anything, and returns its id. `hear` is called with each
+/// progress message.
 pub(crate) async fn build_observed(
     client: &Client,
     args: &BuildArgs,
@@ -239,7 +241,7 @@ async fn request(
         tar = kept.delta(tar);
     }
     if args.compress {
-        // A row of gzip streams is one gzip stream.
+        // Concatenated gzip streams form a valid gzip stream.
         let gzip = |chunk: io::Result<Bytes>| {
             let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
             encoder.write_all(&chunk?)?;
@@ -411,7 +413,7 @@ fn with_dockerfile(path: &Path, dockerfile: Vec<u8>, files: Option<LocalContext>
         if let Some(context) = files {
             context.pack(&mut *sink)?;
         }
-        // Last, so that a context that broke off is never built.
+        // The Dockerfile is sent last, so that a truncated context is never built.
         sink(entry, &mut dockerfile.as_slice())
     });
     (Some(name), tar)

@@ -17,7 +17,7 @@ pub(super) struct LocalContext {
     pub(super) dockerfile_path: PathBuf,
     pub(super) dockerfile: Vec<u8>,
     pub(super) rules: IgnoreRules,
-    /// Where the rules are, or would be.
+    /// The path of the ignore file, which need not exist.
     pub(super) rules_path: PathBuf,
     root: Root,
     filter: Option<ContextFilter>,
@@ -64,8 +64,8 @@ impl LocalContext {
         })
     }
 
-    /// Covers the Dockerfile, and the names, modes and content of the files. Git's own files differ
-    /// in each clone, so if they are sent, the commit stands for them.
+    /// Hashes the Dockerfile, and the names, modes and content of the files. Git's own files differ
+    /// in each clone, so if they are sent, the commit id is hashed instead of them.
     pub(super) fn digest(&self) -> io::Result<Digest> {
         let mut hasher = Hasher::new(Algorithm::Sha256);
         writeln!(hasher, "{}", sha256(&self.dockerfile))?;

@@ -13,7 +13,8 @@ use shoal_wire::v1::ErrorCode;
 use shoal_wire::v1::image::KEPT_CONTEXT;
 use std::path::Path;
 
-/// More fingerprints than these are not read. A daemon has at most half as many.
+/// Size limit for the fingerprints that are read from the daemon. A daemon stores at most half this
+/// much.
 const FINGERPRINTS_BYTES_MAX: usize = 16 << 20;
 
 /// How much of the context is sent.
@@ -23,7 +24,7 @@ pub(super) enum Upload {
     Everything,
 }
 
-/// What a daemon has kept of a directory.
+/// The daemon's cached copy of a build context.
 pub(super) struct KeptContext {
     /// The value of the parameter `delta` of the build.
     pub(super) name: String,
@@ -56,7 +57,8 @@ impl KeptContext {
         Some(Self { name, fingerprints })
     }
 
-    /// The differences between `tar` and the kept archive. If `tar` fails, they break off.
+    /// Returns the delta between `tar` and the cached archive. If `tar` fails, the delta stream is
+    /// aborted.
     pub(super) fn delta(&self, tar: Chunks) -> Chunks {
         let start = Some((Encoder::new(&self.fingerprints), tar));
         let pieces = stream::unfold(start, |state| async move {
@@ -71,8 +73,9 @@ impl KeptContext {
     }
 }
 
-/// Runs a build with only the changes of its context. If the daemon's copy was replaced or pruned
-/// meanwhile, which it says before it builds anything, runs it again with everything.
+/// Runs a build, sending only the changes to its context. If the daemon's cached copy was replaced
+/// or pruned meanwhile, retries with the full context. The daemon reports that case before it
+/// builds anything.
 pub(super) async fn with_changes_first<T>(
     mut build: impl AsyncFnMut(Upload) -> Result<T>,
 ) -> Result<T> {
@@ -82,8 +85,8 @@ pub(super) async fn with_changes_first<T>(
     }
 }
 
-/// The builds of one directory share a name, unless a Dockerfile has its own rules about what is
-/// left out.
+/// Returns the name under which the daemon caches the context. All builds of one directory share a
+/// name, unless a Dockerfile has its own ignore file.
 fn name(args: &BuildArgs) -> Option<String> {
     let dir = Path::new(&args.context).canonicalize().ok()?;
     let rules = args.file.as_ref().map(|file| Path::new(file).with_added_extension("dockerignore"));

@@ -38,7 +38,7 @@ pub(super) async fn plans(client: &Client, builds: Vec<WantedBuild>) -> Result<V
     }
 }
 
-/// The requests that carry one build out.
+/// The requests that make up one build.
 pub(super) struct Parts {
     /// There is at least one.
     pub(super) list: Vec<Part>,
@@ -52,7 +52,7 @@ pub(super) struct Part {
     pub(super) args: BuildArgs,
     /// The platform and the node, if the build has been split.
     pub(super) title: Option<String>,
-    /// Why platforms of this part are not built on a node of their kind.
+    /// The reasons why some platforms of this part are not built on a native node.
     lacks: Vec<String>,
 }
 
@@ -84,7 +84,7 @@ impl Parts {
         self.tags.is_some()
     }
 
-    /// Returns the id of the whole image. `ids` has that of each part's result.
+    /// Returns the id of the combined image. `ids` contains the image id of each part.
     pub(super) async fn combine(&self, client: &Client, mut ids: Vec<String>) -> Result<String> {
         let Some(tags) = self.tags.clone() else { return Ok(ids.pop().unwrap_or_default()) };
         let asking: Vec<_> =
@@ -115,7 +115,7 @@ impl Part {
         Self { client, args, title: Some(title), lacks: Vec::from_iter(part.lack.clone()) }
     }
 
-    /// Adds to the failure of this part what the cluster lacks for it.
+    /// Extends this part's error with what the cluster lacks to build the part.
     pub(super) fn explain(&self, error: CliError) -> CliError {
         if self.lacks.is_empty() {
             return error;
@@ -142,12 +142,13 @@ impl Part {
     }
 }
 
-/// Names the stack of a build to the routes that serve it.
+/// Returns the query that tells the build endpoints which stack the build is for.
 pub(super) fn query(args: &BuildArgs) -> BuildQuery {
     BuildQuery { stack: args.stack.clone() }
 }
 
-/// What the user has asked for that only a single builder can give.
+/// Returns a requested option that prevents splitting the build, because it only works with a
+/// single builder.
 fn obstacle(args: &BuildArgs) -> Option<&'static str> {
     let is_on = |flag: &Option<String>| {
         flag.as_deref().is_some_and(|text| {

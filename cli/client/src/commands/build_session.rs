@@ -31,7 +31,7 @@ pub(crate) struct Session {
     pub(crate) cache_to: Vec<String>,
     serving: Option<AbortOnDropHandle<()>>,
     outputs: Vec<(OutputTarget, mpsc::Sender<io::Result<Bytes>>, Chunks)>,
-    /// Each ends its agent when it is dropped.
+    /// The ssh-agent processes. Dropping one stops that agent.
     ssh_agents: Vec<Child>,
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct Session {
 #[derive(Default, Serialize)]
 pub(crate) struct SessionQuery {
     session: Option<String>,
-    /// The place of each named context.
+    /// The location of each named context.
     contexts: BTreeMap<String, String>,
     cachefrom: Vec<String>,
     outputs: Vec<Exporter>,
@@ -54,7 +54,8 @@ struct Exporter {
     attributes: BTreeMap<String, String>,
 }
 
-/// Loads keys into a new agent, and ends it when standard input closes, however this process ends.
+/// A script that loads keys into a new ssh-agent. It stops the agent when standard input closes,
+/// which happens however this process exits.
 const SSH_AGENT_SCRIPT: &str = r#"trap 'kill $SSH_AGENT_PID' EXIT; trap exit HUP INT PIPE TERM
 for key; do ssh-add -q - <"$key" || exit; done; echo "$SSH_AUTH_SOCK"; read -r line"#;
 
@@ -135,7 +136,7 @@ impl Session {
             drop(serving);
             if !matches!(built, Some(Ok(_))) {
                 for sender in &senders {
-                    // An unfinished file must not replace the last one.
+                    // An incomplete file must not replace the previous output.
                     drop(sender.send(Err(io::ErrorKind::Interrupted.into())).await);
                 }
             }
@@ -161,7 +162,8 @@ impl OutputTarget {
     }
 }
 
-/// The id and the socket of `--ssh`. Keys get an agent of their own.
+/// Returns the id and the agent socket for an `--ssh` flag. If the flag names key files, a new
+/// agent is started for them.
 async fn agent(text: &str, ssh_agents: &mut Vec<Child>) -> Result<(String, PathBuf)> {
     let (id, socket) = match text.split_once('=') {
         Some((id, keys)) if keys.split(',').all(|key| Path::new(key).is_file()) => {
@@ -187,7 +189,8 @@ async fn agent(text: &str, ssh_agents: &mut Vec<Child>) -> Result<(String, PathB
     Ok((id.to_owned(), socket))
 }
 
-/// The name in `--build-context`, and its place as the daemon reaches it.
+/// Parses `--build-context` into the context's name and the location at which the daemon can reach
+/// it.
 fn named_context<'a>(
     text: &'a str,
     number: usize,
@@ -211,7 +214,7 @@ fn named_context<'a>(
     Ok((name, format!("{UPLOAD_URL}{number}")))
 }
 
-/// `--cache-from`: names with commas between them, or BuildKit's fields.
+/// Parses `--cache-from`: comma-separated names, or BuildKit's fields.
 fn cache_sources(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for text in texts {
@@ -240,7 +243,7 @@ fn cache_sources(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<Strin
     Ok(names)
 }
 
-/// `--cache-to`, with numbers in the place of directories.
+/// Parses `--cache-to`, and replaces each local directory with its index in the session.
 fn cache_targets(texts: &[String], offer: &mut SessionOffer) -> Result<Vec<String>> {
     let mut targets = Vec::new();
     for (number, text) in texts.iter().enumerate() {
@@ -282,7 +285,8 @@ fn exporters(args: &BuildArgs) -> Result<Vec<(Exporter, Option<OutputTarget>)>> 
     Ok(all)
 }
 
-/// The daemon's part of `--output`, and ours. A directory travels as an archive.
+/// Splits an `--output` flag into the daemon's exporter and the local target. A directory is
+/// transferred as an archive.
 fn exporter(text: &str) -> Result<(Exporter, Option<OutputTarget>)> {
     let mut fields = parse::pairs(&parse::fields(text));
     let (kind, dest) = match text {

@@ -67,7 +67,7 @@ pub(crate) async fn dispatch(client: &Client, command: CertCommand) -> Result<()
 async fn rotate(client: &Client, kinds: Vec<KeyKind>, detach: bool) -> Result<()> {
     let mut errors = Vec::new();
     let mut has_new_certificates = false;
-    // The account comes first, because its new key disturbs the orders that are under way.
+    // Rotate the account key first, because a new account key disrupts the ACME orders in progress.
     for keys in BTreeSet::from_iter(kinds) {
         match client.v1(&ROTATE, &[]).query(&RotateQuery { keys }).send().await {
             Ok(rotated) => {
@@ -89,7 +89,8 @@ async fn rotate(client: &Client, kinds: Vec<KeyKind>, detach: bool) -> Result<()
     }
 }
 
-/// Waits until each certificate is replaced, or has failed. Returns a line for each that is left.
+/// Waits until each certificate is replaced, or has failed. Returns a line for each certificate
+/// that was not replaced.
 async fn follow_rotation(client: &Client) -> Result<Vec<String>> {
     let mut fewest = usize::MAX;
     let mut deadline = Instant::now();
@@ -146,8 +147,8 @@ async fn ls(client: &Client, style: &ListStyle<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The settings of DNS with the options applied. Nothing of one provider is carried over to
-/// another, so that no token goes to the other's URL.
+/// Returns the DNS settings with the options applied. When the provider changes, none of its
+/// settings are kept, so that one provider's token is never sent to another's URL.
 fn changed_dns(current: DnsSettings, args: &ConfigArgs) -> DnsSettings {
     let providers = [
         (&args.dns_cloudflare, current.cloudflare.is_some()),

@@ -29,8 +29,8 @@ impl<T> Attempt<T> {
     }
 }
 
-/// Reads, changes and writes an object by `attempt`; again if it has changed between the two, as a
-/// node does that is just joining, or a service during an update.
+/// Runs `attempt`, a read-modify-write of an object, and retries if the object changed between the
+/// read and the write. That happens to a node that is joining, or to a service during an update.
 pub(crate) async fn until_current<T>(
     mut attempt: impl AsyncFnMut() -> Result<Attempt<T>>,
 ) -> Result<T> {

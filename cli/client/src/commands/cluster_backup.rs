@@ -20,8 +20,8 @@ pub(super) async fn turn_off(client: &Client) -> Result<()> {
     print("The cluster's state is no longer backed up. Its backups stay.\n")
 }
 
-/// Goes on as [`back_up`] if the state has a repository. A cluster that was restored from a file
-/// may back up only its volumes.
+/// Marks the cluster as production, then continues as [`back_up`] if a repository is set for the
+/// cluster state. A cluster that was restored from a file may back up only its volumes.
 pub(super) async fn accept(
     client: &Client,
     flags: StateBackupFlags,

@@ -59,8 +59,8 @@ pub(crate) async fn post_each(
     call_each(&names, if verb == "restart" { 1 } else { CALLS_AT_ONCE_MAX }, false, &call).await
 }
 
-/// Makes a call for each container, and prints the names of those that it worked for, in their
-/// order.
+/// Makes a call for each container, and prints the names of the containers for which it succeeded,
+/// in the given order.
 async fn call_each(
     names: &[String],
     at_once: usize,

@@ -209,7 +209,8 @@ async fn export(context: Context, file: &str) -> Result<()> {
     archive::write_all(chunks, &mut created.map_err(CliError::file("write", file.as_ref()))?).await
 }
 
-/// Takes only the files that a context has: no name in the archive becomes a path.
+/// Imports only the file names that a context is known to have, so that a name from the archive is
+/// never used as a path.
 fn import(file: &str) -> io::Result<Context> {
     let input: Box<dyn Read> =
         if file == "-" { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };

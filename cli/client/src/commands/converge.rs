@@ -24,14 +24,14 @@ pub(crate) enum Goal {
 #[derive(Clone, Copy)]
 pub(crate) struct Awaited {
     goal: Goal,
-    /// The newest generation of the service's tasks that can be this change's own.
+    /// The highest task generation that this change can have created.
     generation_max: u64,
 }
 
 impl Awaited {
     pub(crate) const CREATION: Self = Self { goal: Goal::NewSpec, generation_max: 1 };
 
-    /// A change of the spec of `before`. It begins at most one generation.
+    /// A change to the spec of `before`. It starts at most one new generation.
     pub(crate) const fn change_of(before: &Service, goal: Goal) -> Self {
         Self { goal, generation_max: before.shoal.generation.saturating_add(1) }
     }
@@ -41,11 +41,11 @@ impl Awaited {
         Self { goal, generation_max: service.shoal.generation }
     }
 
-    /// Whether a later change has replaced this one. The rollback of an update is its failure, and
-    /// is reported once it has ended.
+    /// Whether a later change has superseded this one. A rollback does not count: it is the
+    /// update's failure, and is reported once it has finished.
     fn is_overtaken(&mut self, progress: &Progress) -> bool {
         let Some(current) = progress.generation else { return false };
-        // A change that has replaced no task has begun no generation.
+        // A change that replaced no task did not start a new generation.
         self.generation_max = self.generation_max.min(current);
         match current - self.generation_max {
             0 => false,
@@ -55,8 +55,8 @@ impl Awaited {
     }
 }
 
-/// Waits until the service has converged, or the user does not want to wait any longer: the service
-/// goes on then.
+/// Waits until the service has converged, or the user interrupts the wait. An interrupt does not
+/// affect the service.
 pub(crate) async fn wait(
     client: &Client,
     service: &str,
@@ -71,8 +71,8 @@ pub(crate) async fn wait(
     }
 }
 
-/// Ctrl-C only ends the waiting, with [`INTERRUPTED`], because the outcome is open. `command` shows
-/// the user how the work goes on.
+/// Ctrl-C only stops the waiting, and exits with [`INTERRUPTED`] because the outcome is still
+/// unknown. `command` is suggested to the user for checking the progress.
 pub(super) async fn until_interrupted(
     waiting: impl Future<Output = Result<()>>,
     command: &str,
@@ -142,8 +142,8 @@ async fn wait_on(client: &Client, service: &str, mut awaited: Awaited, quiet: bo
     Ok(())
 }
 
-/// Why the service will not reach its goal, what runs now, and the next step. `None` while it still
-/// may.
+/// Describes why the service will not reach its goal, what is running, and what to do next. Returns
+/// `None` while the goal is still reachable.
 fn failure(service: &str, goal: Goal, progress: &Progress) -> Option<String> {
     let rolled_back = progress.rolled_back.as_ref().filter(|_| goal == Goal::NewSpec);
     let reason = &progress.reason;

@@ -35,7 +35,7 @@ pub(crate) fn remote(args: &CpArgs) -> Result<(&str, &str)> {
     }
 }
 
-/// Copies to or from the container `name`, whatever the arguments call it.
+/// Copies to or from the container `name`, ignoring the container name in the arguments.
 pub(crate) async fn cp_with(client: &Client, name: &str, args: &CpArgs) -> Result<()> {
     let (container, (_, path)) = (Container { client, name }, remote(args)?);
     match in_container(&args.source) {
@@ -53,7 +53,8 @@ pub(crate) fn in_container(word: &str) -> Option<(&str, &str)> {
     word.split_once(':').filter(|_| !word.starts_with(['/', '.']))
 }
 
-/// The last name of a path; empty if the path means the content of a directory, as `dir/.` does.
+/// Returns the last component of a path; empty if the path means a directory's content, as `dir/.`
+/// does.
 fn last_name(path: &str) -> PathBuf {
     let name = path.trim_end_matches('/').rsplit('/').next();
     name.filter(|name| !matches!(*name, "." | "..")).unwrap_or_default().into()
@@ -79,8 +80,8 @@ fn local_destination(path: &str) -> Result<Kind> {
     match std::fs::symlink_metadata(path) {
         Ok(found) if found.is_dir() => Ok(Kind::Directory),
         Ok(found) if found.is_file() => Ok(Kind::Other),
-        // A symbolic link is refused. An earlier `cp` may have created it, so that this copy would
-        // overwrite a file of the container's choice.
+        // Refuse a symbolic link. An earlier `cp` from the container may have created it, and this
+        // copy would then overwrite a file that the container chose.
         Ok(found) if found.is_symlink() => {
             refuse("is a symbolic link: name its target, or add `/` for a directory")
         }
@@ -104,7 +105,8 @@ impl Container<'_> {
     async fn look(&self, path: &str, follow: bool) -> Result<(String, Kind)> {
         let header =
             match self.archive(Method::HEAD, path).header("X-Docker-Container-Path-Stat").await {
-                // This answer has no body. The transfer gets the same error, with its reason.
+                // This error response has no body. The transfer will get the same error, together
+                // with its reason.
                 Err(CliError::Daemon { .. }) => return Ok((path.to_owned(), Kind::Missing)),
                 other => other?,
             };

@@ -12,14 +12,14 @@ use tokio::time::Instant;
 
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 
-/// The longest time for one request. An ssh connection may hang for ever.
+/// Timeout for one request. An ssh connection may hang forever.
 const ANSWER_MAX: Duration = Duration::from_secs(40);
 
-/// How long a node that should be back may show as failed or leaving.
+/// How long a returning node may still be reported as failed or leaving.
 const RETURN_MAX: Duration = Duration::from_secs(60);
 
-/// Takes a node out of service, waits until it may stop, and returns why it may. `say` gets what
-/// the user should read meanwhile.
+/// Takes a node out of service, waits until it may be stopped, and returns the state that ended the
+/// wait. `say` is called with progress messages for the user.
 pub(crate) async fn leave(
     client: &Client,
     node: &str,
@@ -43,7 +43,7 @@ pub(crate) async fn follow_drain(client: &Client, node_id: &str, say: impl Fn(&s
     unless_too_old(follow(client, ask, say).await.map(drop))
 }
 
-/// Waits until a node that has left is back so far that the next one can leave.
+/// Waits until a returning node has recovered enough for the next node to leave.
 pub(crate) async fn follow_return(
     client: &Client,
     node_id: &str,
@@ -104,7 +104,7 @@ async fn follow(
                  more time with `shoal ingress update --leave-timeout`"
             )),
             LeaveState::Waiting => {
-                // A wait that is over at the second look is not worth a line.
+                // Print nothing for a wait that is already over at the second poll.
                 if !std::mem::take(&mut is_first_look) && said != awaited {
                     say(&format!("waiting for {awaited}, at most {seconds_left} s"));
                     said = awaited;

@@ -12,14 +12,15 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 /// Each read of standard input is handed to another thread, so few and large ones are faster.
 const INPUT_BUFFER_BYTES: usize = 256 << 10;
 
-/// Carries many connections if the client asks for that, and otherwise one. It fails at once if the
-/// daemon is down.
+/// Multiplexes many connections if the client requests that, and otherwise proxies a single one.
+/// Fails immediately if the daemon is down.
 pub(super) async fn dial_stdio(dialer: &Arc<Dialer>) -> Result<()> {
     let mut daemon = dialer.connect().await?;
     let mut input = BufReader::with_capacity(INPUT_BUFFER_BYTES, tokio::io::stdin());
     let first = tokio::select! {
         first = multiplex::await_greeting(&mut input) => first,
-        // A daemon never speaks first, so it has closed the connection.
+        // A daemon never sends data first, so a completed read means that it has closed the
+        // connection.
         _ = daemon.read_u8() => return Ok(()),
     };
     if let Some(first) = first.map_err(CliError::io("read from standard input"))? {
@@ -40,15 +41,16 @@ fn without_advice(error: CliError) -> io::Error {
     io::Error::other(error.to_string().lines().next().unwrap_or_default().to_owned())
 }
 
-/// Lasts until the daemon closes: the end of the input is only passed on.
+/// Proxies one connection until the daemon closes it. EOF on the input is forwarded, but does not
+/// end the proxying.
 async fn carry_one(mut input: impl AsyncRead + Unpin, daemon: Box<dyn Stream>) -> Result<()> {
     let (mut from_daemon, mut to_daemon) = tokio::io::split(daemon);
     let feeding = async {
         // The daemon may answer without reading all of the request.
         drop(tokio::io::copy(&mut input, &mut to_daemon).await);
         drop(to_daemon.shutdown().await);
-        // A silent stream has no write that would fail, so it would stay open after its client has
-        // gone.
+        // On an idle stream no write can fail, so without this check it would stay open after its
+        // client has disconnected.
         drop(shoal_spawn::spawn_blocking(wait_until_output_has_no_reader).await);
     };
     let mut output = tokio::io::stdout();
@@ -64,7 +66,7 @@ fn wait_until_output_has_no_reader() {
     use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
     use std::os::fd::AsFd as _;
     let output = std::io::stdout();
-    // Errors and hang-ups are reported without being asked for.
+    // `poll` reports errors and hang-ups even with no flags set.
     let mut watched = [PollFd::new(output.as_fd(), PollFlags::empty())];
     while poll(&mut watched, PollTimeout::NONE) == Err(nix::errno::Errno::EINTR) {}
 }

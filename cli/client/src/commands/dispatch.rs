@@ -40,8 +40,8 @@ pub(crate) async fn dispatch(Cli { flags, command, .. }: Cli, directory: &Direct
     }
 }
 
-/// Sends a command to the machine or to the cluster, and keeps what the context knows of the
-/// managers true.
+/// Sends a command to the machine or to the cluster, and keeps the context's list of managers up to
+/// date.
 async fn in_scope(machine: &Client, command: Command, directory: &Directory) -> Result<()> {
     let scope = Scope::of(&command);
     let client = match scope {

@@ -14,7 +14,7 @@ use shoal_wire::v1::dns::{
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The leader's work is followed until no name has left the state `pending` for this long.
+/// The command stops waiting once no name has left the state `pending` for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 

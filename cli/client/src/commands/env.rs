@@ -54,7 +54,7 @@ pub(super) async fn dispatch(client: &Client, EnvArgs { stack, command }: EnvArg
     ))
 }
 
-/// What the cluster has for a stack, which need not exist.
+/// Returns the variables that the cluster stores for a stack. The stack need not exist.
 pub(super) async fn stored(client: &Client, stack: &str) -> Result<StackVariables> {
     match client.v1(&VARIABLES, &[stack]).send().await {
         // A daemon before 0.3.0 lacks the route.
@@ -63,7 +63,8 @@ pub(super) async fn stored(client: &Client, stack: &str) -> Result<StackVariable
     }
 }
 
-/// The mask for a stack. A viewer is refused its variables, and gets no text that has them either.
+/// Returns the mask that hides a stack's variable values. A viewer can't read the variables, but
+/// also receives no text that contains them.
 pub(super) async fn mask(client: &Client, stack: &str) -> Mask {
     Mask::new(stack, &stored(client, stack).await.unwrap_or_default(), &[])
 }

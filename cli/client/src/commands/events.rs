@@ -73,14 +73,14 @@ async fn of_cluster(
     is_whole.then_some(()).ok_or_else(|| CliError::Protocol("the events were cut off".to_owned()))
 }
 
-/// The time, what has happened, and who has asked for it.
+/// Formats an event as a line: the time, what happened, and who requested it.
 fn sentence_line(event: &v1::Event) -> String {
     let time = local_time::rfc3339(Timestamp::from_rfc3339(&event.time).unwrap_or_default(), false);
     let author = event.author.as_ref().map(|author| format!(" (by {author})"));
     format!("{time}  {}{}\n", event.text, author.unwrap_or_default())
 }
 
-/// Whose clock has given the event its time.
+/// Identifies the source whose clock produced the event's timestamp.
 fn source(event: &v1::Event) -> String {
     format!("{} {}", event.scope, event.node_id.as_deref().unwrap_or_default())
 }
@@ -94,8 +94,8 @@ async fn local(client: &Client, query: EventsQuery, format: Option<&Format>) -> 
     Ok(())
 }
 
-/// Templates that were written for Docker's events work on this form. Author and node become
-/// attributes.
+/// Converts an event to Docker's format, so that templates written for Docker's events work. Author
+/// and node become attributes.
 fn as_dockers(event: v1::Event) -> Event {
     let time = Timestamp::from_rfc3339(&event.time);
     let mut attributes = event.attributes;

@@ -10,7 +10,7 @@ pub(crate) async fn explain(client: &Client, service: &str) -> Result<Explanatio
     client.v1(&EXPLAIN, &[service]).send().await
 }
 
-/// Names of tasks with one reason that are shown.
+/// Maximum number of task names shown for one reason.
 const NAMES_MAX: usize = 3;
 
 /// The explanation as text: tasks with the same reason are one paragraph.
@@ -28,8 +28,8 @@ pub(super) struct Paragraph {
     pub(super) text: String,
 }
 
-/// Each advice stands only once: in the `summary` if that has it, and otherwise in the first
-/// paragraph that it is for.
+/// Groups the tasks into paragraphs. Each piece of advice appears only once: in the `summary` if it
+/// is there, and otherwise in the first paragraph that it applies to.
 pub(super) fn paragraphs(summary: &str, tasks: &[TaskExplanation]) -> Vec<Paragraph> {
     let mut groups: Vec<(String, &str, Vec<&str>)> = Vec::new();
     for task in tasks {
@@ -52,7 +52,8 @@ pub(super) fn paragraphs(summary: &str, tasks: &[TaskExplanation]) -> Vec<Paragr
     groups.into_iter().map(paragraph).collect()
 }
 
-/// Reasons quote nodes and programs, which must not control the user's terminal.
+/// Sanitizes a reason. Reasons contain text from nodes and programs, which must not control the
+/// user's terminal.
 pub(super) fn harmless(text: &str) -> String {
     text.replace(|letter: char| letter.is_control() && letter != '\n', " ")
 }

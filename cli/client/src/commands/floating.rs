@@ -28,8 +28,8 @@ const COLUMNS: &[Column] = &[
 ];
 
 const POLL_PERIOD: Duration = Duration::from_millis(200);
-/// A problem ends the wait for a new address once it has lasted this long. By then a provider was
-/// asked twice.
+/// The wait for a new address ends once a problem has lasted this long. By then the provider has
+/// been called twice.
 const PROBLEM_WAIT: Duration = Duration::from_secs(5);
 /// The longest wait for a new floating IP. It is longer than any one call to a provider.
 const ADD_WAIT_MAX: Duration = Duration::from_secs(120);

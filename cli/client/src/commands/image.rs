@@ -165,7 +165,8 @@ pub(crate) async fn history(client: &Client, args: HistoryArgs) -> Result<()> {
 
 pub(crate) async fn search(client: &Client, args: SearchArgs) -> Result<()> {
     let query = (("term", &args.term), ("limit", args.limit), ("filters", filters(&args.filters)?));
-    // A term need not be a name, and if it isn't, it must not get the Docker Hub credentials.
+    // A search term need not be a valid image name. If it isn't, the Docker Hub credentials must
+    // not be sent with it.
     let name =
         args.term.split_once('/').map_or("any".to_owned(), |(first, _)| format!("{first}/any"));
     let auth = if is_bare(&name) { credentials(&name)? } else { None };
@@ -207,7 +208,7 @@ pub(crate) async fn tag(client: &Client, args: TagArgs) -> Result<()> {
     client.post(&["images", &args.source, "tag"]).query(&new_name(Some(&args.target))).send().await
 }
 
-/// The query that names an image.
+/// Returns the `repo` and `tag` query parameters for a new image name.
 fn new_name(name: Option<&str>) -> Option<[(&str, &str); 2]> {
     name.map(split_tag).map(|(repo, tag)| [("repo", repo), ("tag", tag.unwrap_or("latest"))])
 }

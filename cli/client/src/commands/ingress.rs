@@ -53,7 +53,8 @@ pub(crate) async fn dispatch(client: &Client, command: IngressCommand) -> Result
     }
 }
 
-/// Names the addresses that the node no longer has, because the user may have meant to add one.
+/// Reports the addresses that were removed from the node, because the user may have meant to add an
+/// address instead of replacing them.
 async fn confirm(client: &Client, node: &str, addresses: Vec<String>) -> Result<()> {
     let id = client.get(&["nodes", node]).json::<Node>().await?.id;
     let confirmed = async || {

@@ -26,7 +26,8 @@ pub(crate) async fn any(client: &Client, args: InspectArgs, kind: Option<&str>) 
     inspect_each(&args.names, &args.format, first).await
 }
 
-/// Only admins see the containers and volumes of a machine, and viewers no images.
+/// Whether `role` may inspect this kind of object. Only admins can see a machine's containers and
+/// volumes, and viewers can't see images.
 fn is_open_to(role: Option<Role>, kind: &str) -> bool {
     match kind {
         "container" | "volume" => role == Some(Role::Admin),
@@ -52,14 +53,14 @@ async fn first(
         // lacks.
         match call.json().await {
             Err(error) if kind.is_none() && error.is_not_found() => {}
-            // The objects of a cluster are out of this daemon's reach.
+            // This daemon has no access to cluster objects.
             Err(CliError::Daemon {
                 code: ErrorCode::NotAManager | ErrorCode::Unavailable | ErrorCode::OutcomeUnknown,
                 ..
             }) if kind.is_none() => {}
             // The read-only socket shows no images.
             Err(CliError::Daemon { code: ErrorCode::PermissionDenied, .. }) if kind.is_none() => {}
-            // Not every name can be that of an image.
+            // Not every name is a valid image reference.
             Err(CliError::Daemon { code: ErrorCode::InvalidArgument, .. })
                 if kind.is_none() && tried == "image" => {}
             outcome => return outcome,

@@ -4,7 +4,7 @@
 use shoal_wire::v1::log::LogLine;
 use std::collections::{HashMap, VecDeque};
 
-/// Keeps the last of the lines that it gets, which must come in the order of their times.
+/// Keeps the last of the lines that it receives. They must arrive in time order.
 #[derive(Default)]
 pub(super) struct LogTail {
     lines_max: u64,
@@ -32,7 +32,7 @@ impl LogTail {
         std::mem::take(&mut self.lines)
     }
 
-    /// Whether a line of a later answer was written after this tail.
+    /// Whether a line from a later response was written after this tail.
     pub(super) fn precedes(&self, line: &LogLine) -> bool {
         let newest = self.newest.get(&line.task_id).or_else(|| self.newest.get(&line.node_id));
         newest.is_none_or(|time| *time < line.time)

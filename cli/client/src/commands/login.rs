@@ -39,7 +39,7 @@ pub(super) async fn login(args: LoginArgs) -> Result<()> {
     let own = client_certificate(Timestamp::from(SystemTime::now()));
     let own =
         own.map_err(|err| CliError::Refused(format!("failed to make a key: {}", chain(&err))))?;
-    // An invitation works once, so settings that can't be written must show before it is spent.
+    // An invitation can be used only once, so check that the settings are writable before using it.
     let directory = context::dir("tls", &name);
     std::fs::create_dir_all(&directory).map_err(CliError::file("write", &directory))?;
     let device = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
@@ -78,7 +78,7 @@ async fn through_provider(link: &Link, args: &LoginArgs) -> Result<()> {
     save(Context::new(&name, &endpoint(link, PortAccess::Token(session.token)))?, &name).await
 }
 
-/// The link or the address on the command line, led to `--address`.
+/// Parses the link or address on the command line, and applies `--address` to it.
 fn read_link(args: &LoginArgs) -> Result<Link> {
     let mut text = args.link.clone();
     if text == "-" {
@@ -102,8 +102,8 @@ pub(super) fn stranger(link: &Link) -> Result<Client> {
     Ok(Client::untrusted(Dialer::new(&endpoint(link, access))?))
 }
 
-/// The name for a login's context. It may take the place of a session, or of a certificate that no
-/// longer works.
+/// Chooses the name for a login's context. It may replace an existing context that has a session
+/// token, or a certificate that no longer works.
 pub(super) async fn context_name(link: &Link, wanted: Option<&str>) -> Result<String> {
     let host = link.authority.rsplit_once(':').map_or("", |(host, _)| host);
     let usual = || host.replace(':', "-").trim_matches(['[', ']', '-']).to_owned();
@@ -132,8 +132,8 @@ pub(super) fn endpoint(link: &Link, access: PortAccess) -> Endpoint {
     Endpoint { host: format!("tcp://{}", link.authority), tls: None, port: Some(access) }
 }
 
-/// Stores a login as the current context. Its first request fetches the root for Docker's client,
-/// and the other managers.
+/// Stores a login as the current context. Its first request fetches the root CA certificate, for
+/// Docker's client, and the list of the other managers.
 pub(super) async fn save(mut context: Context, name: &str) -> Result<()> {
     context.meta["Metadata"]["Description"] = "A login, made by `shoal user login`".into();
     context::remove(name)?;
@@ -170,7 +170,8 @@ pub(super) async fn logout(flags: &GlobalFlags) -> Result<()> {
     Ok(())
 }
 
-/// Ends the session in `SHOAL_TOKEN`. A lasting token there may be shared by many jobs, and stays.
+/// Ends the session in `SHOAL_TOKEN`. If the variable contains a long-lived token, that token stays
+/// valid, because many jobs may share it.
 async fn end_session(client: &Client) -> Result<()> {
     if client.v1(&WHOAMI, &[]).send().await?.login != Some(LoginKind::Session) {
         return Err(CliError::refused(

@@ -63,7 +63,7 @@ pub(crate) struct Output {
     stderr: bool,
 }
 
-/// A container's output, piece by piece. The output of a terminal has no frames.
+/// Splits a container's output into frames. The output of a TTY is not framed.
 pub(super) fn pieces(chunks: Chunks, tty: bool) -> BoxStream<'static, Result<Output>> {
     if tty {
         chunks.map(|chunk| Ok(Output { bytes: chunk.map_err(protocol)?, stderr: false })).boxed()

@@ -1,4 +1,5 @@
-//! `shoal logs`, whose name may be a container's, a service's, or none for the directory's stack.
+//! `shoal logs`, which takes a container name or a service name, and defaults to the current
+//! directory's stack.
 
 use crate::args::container::LogsArgs;
 use crate::args::service;
@@ -39,8 +40,8 @@ pub(super) async fn show(machine: &Client, args: LogsArgs, directory: &Directory
     machine.attending(logs::logs(machine, args)).await
 }
 
-/// False if a name such as `db` only happens to begin a container's id. `None`: the user is no
-/// admin, and so sees no containers.
+/// Returns false if a name such as `db` only matches as a prefix of a container's id. Returns
+/// `None` if the user is not an admin, and so can't see containers.
 async fn is_exact_container(machine: &Client, name: &str) -> Result<Option<bool>> {
     if !machine.is_admin().await? {
         return Ok(None);

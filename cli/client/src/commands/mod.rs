@@ -90,13 +90,13 @@ use serde_json::Value;
 use std::collections::HashMap;
 use std::io::{IsTerminal as _, Write};
 
-/// Requests that one command has under way.
+/// Maximum concurrent requests of one command.
 const CALLS_AT_ONCE_MAX: usize = 32;
 
-/// Writes to standard output; a reader that went away ends the command quietly.
+/// Writes to standard output. On a broken pipe, the command exits quietly.
 ///
-/// The text may quote what another user has written, so a terminal gets its control characters in a
-/// visible form.
+/// The text may contain input from another user, so control characters are escaped when the output
+/// is a terminal.
 pub fn print(text: &str) -> Result<()> {
     let text = &crate::masking::text(text);
     if std::io::stdout().is_terminal() { draw(&for_terminal(text)) } else { draw(text) }
@@ -154,7 +154,7 @@ pub(crate) fn print_objects<T: Serialize>(objects: &[T], format: &FormatArgs) ->
     }
 }
 
-/// Shows the objects that are found, and then reports the others.
+/// Prints the objects that were found, and then reports those that were not.
 async fn inspect_each(
     names: &[String],
     format: &FormatArgs,
@@ -182,8 +182,8 @@ async fn describe_each<T: serde::de::DeserializeOwned>(
     .await
 }
 
-/// The style of a list whose default format is the user's `setting`, and whose rows have their
-/// names in `id`.
+/// Returns the output style of a list. `setting` names the user's setting for the default format,
+/// and `id` is the field that identifies a row.
 fn style<'a>(args: &'a ListArgs, setting: &str, id: &'static str) -> ListStyle<'a> {
     let usual = || config::setting(setting).as_str().filter(|_| !args.quiet);
     ListStyle { format: args.format.as_deref().or_else(usual), quiet: args.quiet.then_some(id) }

@@ -24,11 +24,10 @@ const COLUMNS: &[Column] = &[
     ("STATE", "State"),
 ];
 
-/// Keys of a WireGuard session are refused after this long: without a newer handshake nothing
-/// passes.
+/// WireGuard rejects session keys older than this, so without a newer handshake no packets pass.
 const HANDSHAKE_AGE_MAX_MS: u64 = 180_000;
 
-/// Exit code when a way is bad.
+/// Exit code when a path between nodes is broken.
 const EXIT_BAD: u8 = 1;
 
 pub(crate) async fn dispatch(client: &Client, command: NetCommand) -> Result<()> {
@@ -100,7 +99,8 @@ fn rows(answer: &MeshCheck) -> (Vec<Row>, bool) {
     (rows, good)
 }
 
-/// The version that the node has applied, and whether that is not the one that it should have.
+/// Returns the version that the node has applied, as text, and whether the node is behind the
+/// wanted version.
 pub(crate) fn applied(check: &NodeCheck) -> (String, bool) {
     match (check.applied_version, check.wanted_version) {
         (Some(applied), wanted) if applied < wanted => (format!("{applied} of {wanted}"), true),
@@ -180,7 +180,7 @@ fn latency(us: u64) -> String {
     format!("{}.{}ms", us / US_PER_MS, us % US_PER_MS / 100)
 }
 
-/// A span since something for people.
+/// Formats an age in human-readable form.
 fn age(ms: u64) -> String {
     const MS_PER_S: u64 = 1_000;
     const S_PER_MINUTE: u64 = 60;

@@ -112,7 +112,8 @@ async fn assign(client: &Client, node: &str, path: String, from: Option<String>)
     print(&format!("{}\n", request.path))
 }
 
-/// All nodes are marked before the first is waited for, so that no task moves to one of the others.
+/// Marks all nodes as draining before waiting for any, so that no task moves to another node that
+/// is about to be drained.
 async fn drain_all(
     client: &Client,
     nodes: &[String],

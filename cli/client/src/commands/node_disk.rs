@@ -27,7 +27,7 @@ const ITEMS: &[Column] =
     &[("NODE", "Node"), ("KIND", "Kind"), ("NAME", "Name"), ("SIZE", "Size"), ("IN USE", "InUse")];
 
 pub(crate) async fn df(client: &Client, args: DfArgs) -> Result<()> {
-    // Two nodes may have one name, so those that the user has not named are asked by their ids.
+    // Node names need not be unique, so nodes that the user has not named are queried by id.
     let mut nodes: Vec<_> = args.nodes.iter().map(|name| (name.clone(), name.clone())).collect();
     if nodes.is_empty() {
         let all: Vec<Node> = client.get(&["nodes"]).json().await?;

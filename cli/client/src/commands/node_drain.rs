@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 
-/// The most tasks that one line names.
+/// Maximum number of task names in one line.
 const NAMES_MAX: usize = 8;
 
 /// What the user has been told about one drain.
@@ -18,7 +18,7 @@ pub(super) struct Follower<'a> {
     name: &'a str,
     /// The tasks that worked on the node. Only their replacements are waited for.
     moved: BTreeSet<String>,
-    /// The tasks that still ran at the last look before the timeout.
+    /// The tasks that were still running at the last poll before the timeout.
     unmoved: Vec<String>,
     last_line: String,
 }

@@ -1,5 +1,5 @@
-//! `svc run`: has the leader make a one-off task, and then starts its container through a tunnel to
-//! its node.
+//! `svc run`: asks the leader to create a one-off task, and then starts its container through a
+//! tunnel to its node.
 
 use crate::args::one_off::OneOffArgs;
 use crate::client::Client;
@@ -15,7 +15,8 @@ use std::io::{IsTerminal as _, stderr, stdin, stdout};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// The time between two looks at the task. A watch does not show one-off tasks.
+/// Interval at which the task is polled. Polling is needed because a watch does not report one-off
+/// tasks.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
 /// After this time the user is told that the node is still getting the image.
@@ -40,8 +41,8 @@ async fn run_task(client: &Client, args: &OneOffArgs) -> Result<()> {
         }
         Err(error) => Err(error),
     };
-    // The next command of a script may need the task's volumes. No failure here changes what this
-    // command has done.
+    // Wait for the removal, because a script's next command may need the task's volumes. A failure
+    // here does not change this command's result.
     let removal = until_interrupted(remove(client, &id, outcome.as_ref().err()));
     drop(timeout(REMOVAL_WAIT_MAX, removal).await);
     ended(outcome?)
@@ -103,7 +104,8 @@ async fn remove(client: &Client, id: &str, failure: Option<&CliError>) -> Result
     if failure.is_some() {
         client.v1(&REMOVE_ONE_OFF, &[id]).send().await?;
     }
-    // The connection to its node was lost, so that node may not report the end for a long time.
+    // The connection to the task's node was lost, so that node may not report the task's end for a
+    // long time.
     if matches!(failure, Some(CliError::Protocol(_))) {
         return Ok(());
     }

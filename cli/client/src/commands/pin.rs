@@ -32,7 +32,7 @@ impl Pin {
         Ok(image.map(|image| Self { image, platforms }))
     }
 
-    /// Makes the service run exactly that.
+    /// Pins the service's spec to exactly this image.
     pub(crate) fn apply(&self, spec: &mut ServiceSpec) {
         let task = &mut spec.task_template;
         task.container_spec.image = self.image.clone();

@@ -51,7 +51,7 @@ async fn chosen(client: &Client, names: &[String]) -> Result<Vec<Service>> {
     Ok(services)
 }
 
-/// Reports the moves until the leader has ended all requests.
+/// Reports the task moves until the leader has finished all rebalance requests.
 async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service]) -> Result<()> {
     let versions: BTreeMap<_, _> =
         before.iter().map(|service| (&service.id, service.version.index)).collect();
@@ -88,8 +88,8 @@ async fn follow(client: &Client, request: &RebalanceRequest, before: &[Service])
     if printed.is_empty() { print(LEVEL) } else { Ok(()) }
 }
 
-/// Fails unless the `services` of the request are level. The leader also ends a request for an
-/// update, and when nodes or tasks are not stable.
+/// Fails unless the request's `services` are balanced. This needs checking because the leader also
+/// ends a rebalance early: when an update starts, or when nodes or tasks are not stable.
 async fn confirm_level(
     client: &Client,
     request: &RebalanceRequest,
@@ -99,7 +99,7 @@ async fn confirm_level(
     let moves = |plan: &&ServicePlan| plan.tasks.iter().any(|task| task.step == TaskStep::Move);
     let uneven: BTreeSet<_> =
         plan.services.iter().filter(moves).map(|service| &service.name).collect();
-    // A plan passes over the services that are being updated.
+    // A plan skips the services that are being updated.
     let is_updating = |service: &Service| {
         let ends = [UpdateState::Completed, UpdateState::RollbackCompleted];
         service.update_status.as_ref().is_some_and(|status| !ends.contains(&status.state))

@@ -1,4 +1,4 @@
-//! `--plan`: shows what a change would do, and makes none.
+//! `--plan`: shows what a change would do, without applying it.
 
 use crate::client::Client;
 use crate::commands::print;

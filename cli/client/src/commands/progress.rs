@@ -20,12 +20,13 @@ pub(crate) enum Progress {
 }
 
 impl Progress {
-    /// Sends the request and follows it to its end. Only a terminal sees counts of bytes.
+    /// Sends the request and shows its progress until it ends. Byte counts are shown only on a
+    /// terminal.
     pub(crate) async fn follow(self, call: Call) -> Result<()> {
         self.result(call).await.map(drop)
     }
 
-    /// Like [`Self::follow`]; returns the last message that is meant for programs.
+    /// Like [`Self::follow`], but returns the last machine-readable (`Aux`) message.
     pub(crate) async fn result(self, call: Call) -> Result<Option<Aux>> {
         let mut result = None;
         let live = match self {

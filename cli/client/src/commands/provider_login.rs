@@ -17,13 +17,13 @@ use shoal_wire::v1::provider::{
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Holds the token of a job at GitLab, and in any other system.
+/// The environment variable with a CI job's ID token, on GitLab and other CI systems.
 const TOKEN_VARIABLE: &str = "SHOAL_ID_TOKEN";
-/// GitHub's runner says in these where a job gets a token.
+/// The environment variables in which GitHub's runner tells a job how to request a token.
 const GITHUB_VARIABLES: [&str; 2] =
     ["ACTIONS_ID_TOKEN_REQUEST_URL", "ACTIONS_ID_TOKEN_REQUEST_TOKEN"];
 const GITHUB_ANSWER_BYTES_MAX: u64 = 64 << 10;
-/// Bounds each time that a cluster asks this client to wait.
+/// Upper limit for any wait that a cluster requests from this client.
 const WAIT_SECONDS_MAX: u64 = 3600;
 
 /// Logs in through the provider, and returns the session. `client` is an unauthenticated client of
@@ -36,8 +36,8 @@ pub(super) async fn session(
     if !args.ci {
         return on_device(client, args).await;
     }
-    // The audience comes from the pin that the connection is held to. If a cluster could choose it,
-    // it could ask for a token that is good at another one.
+    // Derive the audience from the connection's certificate pin. If a cluster could choose the
+    // audience, it could request a token that is valid at another cluster.
     let pin = link.pin.as_deref().ok_or_else(|| {
         CliError::refused("a job needs the full address, as `shoal user add` prints it")
     })?;
@@ -59,7 +59,7 @@ async fn on_device(client: &Client, args: &ProviderLoginArgs) -> Result<Provider
     let mut interval = time(begun.interval_seconds.max(1));
     let poll =
         DevicePoll { flow: begun.flow, device_code: begun.device_code, user: args.user.clone() };
-    // The provider sets the pace, and can change it, which `wait_until` does not allow for.
+    // `wait_until` is not used, because the provider sets the polling interval and can change it.
     while Instant::now() < end {
         sleep(interval).await;
         let progress =

@@ -102,7 +102,7 @@ pub(crate) async fn prune(client: &Client, kinds: &[Unused], mut args: PruneArgs
     print(&format!("Total reclaimed space: {}\n", human::precise_size(reclaimed)))
 }
 
-/// Asks on standard error; everything but a yes is a no.
+/// Prompts on standard error. Any answer but yes counts as no.
 fn confirmed(kinds: &[Unused], filters: &[String]) -> Result<bool> {
     if let [kind] = kinds {
         eprintln!("WARNING! This will remove {}.", kind.warning());

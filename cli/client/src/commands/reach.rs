@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 
-/// Wait after a failure to accept a connection, for example without descriptors.
+/// Delay after `accept` fails, for example when file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(500);
 /// How long a command that has lost the connection to its task keeps asking for the reason.
 /// `REASON_WAIT_MAX` limits the whole wait.
@@ -33,9 +33,9 @@ pub(crate) async fn cp(client: &Client, args: CpArgs) -> Result<()> {
     with_reason_of_cut(&inside, copy::cp_with(&inside, &container, &args).await).await
 }
 
-/// The access port cuts a connection without a word when its login or its role ends, or can't be
-/// checked any more. So this asks again after a lost connection, and returns the refusal in place
-/// of the error. `inside` is a task's client.
+/// The access port closes a connection without an error message when its login or role ends, or can
+/// no longer be verified. So after a lost connection, this sends another request, and returns its
+/// denial instead of the connection error. `inside` is a task's client.
 pub(super) async fn with_reason_of_cut<T>(inside: &Client, outcome: Result<T>) -> Result<T> {
     if !matches!(outcome, Err(CliError::Protocol(_))) || !inside.dialer.is_access_port() {
         return outcome;
@@ -51,7 +51,7 @@ pub(super) async fn with_reason_of_cut<T>(inside: &Client, outcome: Result<T>) -
     Err(CliError::Refused(format!("the connection to the task has ended: {why}")))
 }
 
-/// Chooses the task once. Returns a client of its node, and its container.
+/// Resolves `name` to a task, once. Returns a client for the task's node, and the task's container.
 async fn enter(client: &Client, name: &str, purpose: Purpose) -> Result<(Client, String)> {
     let task = client.v1(&CHOOSE_TASK, &[name]).send().await?;
     Ok((client.of_task(&task.id, purpose), task.container_id))
@@ -59,7 +59,7 @@ async fn enter(client: &Client, name: &str, purpose: Purpose) -> Result<(Client,
 
 pub(crate) async fn port_forward(client: &Client, args: PortForwardArgs) -> Result<()> {
     let pairs = args.ports.iter().map(|text| ports(text)).collect::<Result<Vec<_>>>()?;
-    // A wrong name is an error now, and not with the first connection.
+    // Report a wrong name immediately, instead of at the first connection.
     client.v1(&CHOOSE_TASK, &[&args.task]).send().await?;
     let mut listeners = Vec::new();
     let mut told = String::new();
@@ -76,7 +76,7 @@ pub(crate) async fn port_forward(client: &Client, args: PortForwardArgs) -> Resu
     Ok(())
 }
 
-/// The local port and the task's.
+/// Parses the local port and the task's port.
 fn ports(text: &str) -> Result<(u16, u16)> {
     let (local, port) = text.split_once(':').unwrap_or((text, text));
     let local = if local.is_empty() { Some(0) } else { local.parse().ok() };
@@ -111,8 +111,8 @@ async fn forward(client: Client, task: String, port: u16, mut stream: TcpStream)
     };
     if let Err(error) = relayed.await {
         error.report();
-        // A reset, so that the program does not take a part for the whole. It fails if the program
-        // is gone.
+        // Close with a TCP reset, so that the local program does not mistake truncated data for
+        // complete data. This fails if the program has already gone.
         drop(stream.set_zero_linger());
     }
 }

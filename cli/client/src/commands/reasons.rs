@@ -15,28 +15,30 @@ use shoal_wire::v1::progress::{Phase, Progress, TaskFailure};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// A service that converges sooner is never explained.
+/// Delay before the first request for an explanation. A service that converges sooner is never
+/// explained.
 const FIRST_QUESTION_AFTER: Duration = Duration::from_secs(2);
-/// How long a service of a stack may wait without a word while none of its tasks has trouble, as
-/// for its monitor window.
+/// How long a stack's service may wait with no explanation printed while none of its tasks has a
+/// problem, for example during its monitor window.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The states through which every healthy task passes, as an explanation names them.
 const ORDINARY_STATES: [&str; 4] = ["preparing", "waiting", "starting", "running"];
 /// A task that is still starting after this long has its log shown, which often has the cause.
 const SLOW_START: Duration = Duration::from_secs(15);
-/// Time between two questions for the reasons. A reason is shown once two answers in a row have it.
+/// Interval between requests for the reasons. A reason is shown once it appears in two consecutive
+/// responses.
 const QUESTION_PERIOD: Duration = Duration::from_secs(1);
 /// How much of a failed task's log is shown.
 const LOG_LINES_MAX: usize = 10;
 const LOG_LINE_CHARS_MAX: usize = 500;
-/// Limits of reading that log, whose node may be unreachable or hostile.
+/// Limits for reading a failed task's log, whose node may be unreachable or hostile.
 const LOG_WAIT_MAX: Duration = Duration::from_secs(3);
 const LOG_BYTES_MAX: usize = 4 << 20;
 
-/// Remembers what was said about a service, so that only news is printed.
+/// Remembers what was printed about a service, so that only new information is printed.
 pub(super) struct Reasons {
     ask_at: Instant,
-    /// Until then, only trouble of a task is worth an explanation.
+    /// Until this time, an explanation is printed only if a task has a problem.
     patient_until: Instant,
     /// The [`fact`] of each line in the last answer.
     seen: BTreeSet<String>,
@@ -46,9 +48,9 @@ pub(super) struct Reasons {
     /// until then.
     has_looked: bool,
     failed_at: Option<Timestamp>,
-    /// The failures that were printed, each as its error and the fact of its log.
+    /// The failures that were printed, each as its error and its log normalized by `fact`.
     failures: BTreeSet<(String, String)>,
-    /// The id of a task that is starting, and when it was first seen so.
+    /// The id of a task that is starting, and when it was first seen in that state.
     starting: Option<(String, Instant)>,
     has_shown_slow_start: bool,
 }
@@ -69,13 +71,14 @@ impl Reasons {
         }
     }
 
-    /// Like [`Self::new`], for one of many services, whose ordinary waits would bury the news.
+    /// Like [`Self::new`], but stays quiet about ordinary waits at first. With many services, those
+    /// messages would bury the important ones.
     pub(super) fn patient() -> Self {
         Self { patient_until: Instant::now() + PATIENCE, ..Self::new() }
     }
 
-    /// The lines to print after a look at the service's progress; empty if nothing is new. A
-    /// question that fails is asked again later.
+    /// Returns the lines to print after a poll of the service's progress; empty if nothing is new.
+    /// A failed request is retried later.
     pub(super) async fn news(
         &mut self,
         client: &Client,
@@ -90,7 +93,8 @@ impl Reasons {
         self.news_of(client, progress, explanation).await
     }
 
-    /// Like [`Self::news`], for a caller that gets an explanation from time to time without asking.
+    /// Like [`Self::news`], for a caller that already receives explanations periodically and need
+    /// not request them.
     pub(super) async fn news_of(
         &mut self,
         client: &Client,
@@ -114,7 +118,8 @@ impl Reasons {
         news
     }
 
-    /// The first task that has been starting for long. Nothing fails there, so no log would show.
+    /// Returns the first task that has been starting for a long time. It has not failed, so its log
+    /// would otherwise not be shown.
     fn slow_start(&mut self, explanation: &Explanation, now: Instant) -> Option<TaskExplanation> {
         let task = explanation.tasks.iter().find(|task| task.state == "starting")?;
         self.starting.take_if(|(id, _)| *id != task.task_id);
@@ -126,8 +131,8 @@ impl Reasons {
         is_due.then(|| task.clone())
     }
 
-    /// The latest failure if it came since the last look, or before the first look but after the
-    /// user's change.
+    /// Returns the latest failure if it is new: it happened since the last poll or, at the first
+    /// poll, after the user's change.
     fn new_failure<'a>(&mut self, progress: &'a Progress) -> Option<&'a TaskFailure> {
         let has_looked = std::mem::replace(&mut self.has_looked, true);
         let failure = progress.last_failure.as_ref()?;
@@ -137,7 +142,8 @@ impl Reasons {
         is_new.then_some(failure)
     }
 
-    /// The lines of an explanation that have lasted since the last one, and were not printed yet.
+    /// Returns the lines of an explanation that were also in the previous explanation, and have not
+    /// been printed yet.
     fn changes(&mut self, Explanation { summary, mut tasks }: Explanation) -> String {
         tasks.retain(|task| !task.recovered);
         let is_ordinary = |task: &TaskExplanation| ORDINARY_STATES.contains(&task.state.as_str());
@@ -153,7 +159,7 @@ impl Reasons {
         for Paragraph { names, text } in &parts {
             let is_news =
                 |line: &&str| earlier.contains(&fact(line)) && self.shown.insert(fact(line));
-            // An advice waits for the reason that it belongs to.
+            // Advice is not printed before the reason that it belongs to.
             if text.lines().next().is_some_and(|first| earlier.contains(&fact(first))) {
                 let lines = Vec::from_iter(text.lines().filter(is_news)).join("\n");
                 if !lines.is_empty() {
@@ -165,7 +171,8 @@ impl Reasons {
     }
 }
 
-/// A text without its numbers. Counts, times and slots change while the fact stays the same.
+/// Removes the numbers from a text, so that messages which differ only in counts, times or slots
+/// compare equal.
 fn fact(text: &str) -> String {
     text.replace(|letter: char| letter.is_ascii_digit(), "")
 }
@@ -174,10 +181,10 @@ fn is_waiting(progress: &Progress) -> bool {
     progress.phase == Phase::Converging && progress.rolled_back.is_none()
 }
 
-/// The error of a task with the end of its log, to follow the task's name.
+/// Returns a task's error and the tail of its log, for printing after the task's name.
 pub(super) async fn describe_failure(client: &Client, task: &TaskFailure) -> String {
     let mut log = Vec::new();
-    // The error is worth showing with any part of the log, or none.
+    // The error is worth showing even if the log is incomplete or missing.
     drop(
         tokio::time::timeout(LOG_WAIT_MAX, read_log(client, &task.task_id, task.tty, &mut log))
             .await,

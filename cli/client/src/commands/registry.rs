@@ -36,9 +36,9 @@ impl ConfigFile {
         own.or_else(|| self.content.get("credsStore"))?.as_str().filter(|name| !name.is_empty())
     }
 
-    /// Chooses the keychain of macOS if its helper is in `path`, as Docker's client does. Settings
-    /// that already say where credentials are stay as they are, since the keychain would hide
-    /// those.
+    /// Chooses the macOS keychain if its credential helper is in `path`, as Docker's client does.
+    /// Settings that already configure credentials are left unchanged, because the keychain would
+    /// shadow those credentials.
     fn prefer_keychain(&mut self, path: &OsStr) {
         let is_used = |key: &str| {
             self.content.get(key).is_some_and(|value| *value != json!({}) && *value != json!(""))
@@ -68,7 +68,7 @@ impl ConfigFile {
                 _ => AuthConfig { username, password: secret, ..found },
             }));
         }
-        // Docker wrote the address as a URL in times past.
+        // Older Docker versions wrote the address as a URL.
         let names = [server.to_owned(), format!("https://{server}"), format!("http://{server}")];
         let auths = self.content.get("auths");
         let entry = names.iter().find_map(|name| auths?.get(name));
@@ -117,7 +117,7 @@ fn run_helper(name: &str, action: &str, input: &str) -> Result<Option<String>> {
             )),
             _ => failed()(err),
         })?;
-    // A helper may answer without reading.
+    // A helper may respond without reading its input.
     let written = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
     if let Some(Err(err)) = written
         && err.kind() != std::io::ErrorKind::BrokenPipe
@@ -160,7 +160,8 @@ pub(crate) fn all() -> Result<std::collections::BTreeMap<String, AuthConfig>> {
     Ok(found.collect())
 }
 
-/// All credentials as settings that need no helper, if there are any.
+/// Returns all credentials as a Docker config that needs no credential helper, or `None` if there
+/// are none.
 pub(crate) fn exported() -> Result<Option<Value>> {
     let mut auths = Map::new();
     for (server, found) in all()? {

@@ -16,8 +16,8 @@ pub(crate) async fn dispatch(client: &Client, command: RegistryCommand) -> Resul
     let (list, name) = match command {
         RegistryCommand::Ls { server } => {
             let name = format!("{server}/any");
-            // Refuse a word that does not parse as a registry's host, because it would be taken for
-            // a user of Docker Hub.
+            // Refuse an argument that does not parse as a registry host, because it would be
+            // interpreted as a Docker Hub user.
             if !Reference::parse(&name).is_ok_and(|name| name.registry() == server) {
                 return Err(CliError::Usage(format!(
                     "`{server}` is not a registry: expected HOST[:PORT]"

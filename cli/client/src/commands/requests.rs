@@ -17,7 +17,8 @@ use shoal_wire::v1::failed_requests::{
 use std::cmp::Reverse;
 
 const ROWS_MAX: usize = 50;
-/// Scanners make many rows with a status of 4xx, which must not push the failures off the screen.
+/// Maximum number of rows with a 4xx status. Scanners cause many of them, and they must not push
+/// the failures off the screen.
 const REFUSED_ROWS_MAX: usize = 5;
 /// Any client can choose a path, and one long path would widen every row.
 const TARGET_CHARS_MAX: usize = 60;
@@ -101,7 +102,7 @@ async fn fetch(
     client.v1(&FAILED_REQUESTS, &[]).query(query).send().await
 }
 
-/// How a command for the same cluster begins.
+/// Returns the start of a command line that addresses the same cluster.
 fn program(client: &Client) -> String {
     let name = &client.context;
     if name == context::DEFAULT || *name == current_context(&GlobalFlags::default()) {

@@ -135,7 +135,8 @@ pub(super) async fn runs(client: &Client, args: &HistoryArgs) -> Result<()> {
     print_table(rows.chain(next).collect(), RUN_COLUMNS, args)
 }
 
-/// How the job's newest task has failed, with the end of its log. Empty if it has not failed.
+/// Describes how the job's newest task failed, with the tail of its log. Empty if it has not
+/// failed.
 async fn last_words(client: &Client, service: &str) -> Result<String> {
     let filters = HashMap::from([("service".to_owned(), vec![service.to_owned()])]);
     let all = tasks::fetch(client, &filters).await?;

@@ -86,7 +86,7 @@ fn target(route: &RouteStatus) -> String {
 }
 
 async fn find(client: &Client, name: &str) -> Result<Value> {
-    // The name of a route from Traefik's labels may say more than a host and a path.
+    // The name of a route created from Traefik labels may contain more than a host and a path.
     let plain = name.trim_start_matches("http://").split(['$', '[']).next().unwrap_or(name);
     let key = plain.parse::<RouteKey>().map_err(|err| CliError::Usage(err.to_string()))?;
     let query = RoutesQuery { host: Some(key.host.to_string()) };

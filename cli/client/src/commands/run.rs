@@ -24,8 +24,8 @@ use tokio_util::io::ReaderStream;
 /// Exit code when the daemon could not run the container, as docker's.
 const EXIT_DAEMON: u8 = 125;
 
-/// Time between the end of a terminal's output and the exit of its container, unless the user
-/// detached.
+/// How long to wait for a container to exit after its TTY output has ended. If it is still running
+/// then, the user has detached.
 const EXIT_AFTER_OUTPUT_MAX: Duration = Duration::from_millis(300);
 
 /// Most output read at once: the capacity of a pipe.
@@ -41,7 +41,8 @@ pub(crate) async fn run(client: &Client, args: RunArgs) -> Result<()> {
     with_failure_code(run_container(client, &args).await)
 }
 
-/// Prints an error of our own, and gives it an exit code that tells it from those of most programs.
+/// Prints an error of Shoal itself, and sets an exit code that most programs don't use, so that
+/// callers can tell the two apart.
 pub(super) fn with_failure_code(outcome: Result<()>) -> Result<()> {
     match outcome {
         Err(error @ CliError::Exit(_)) => Err(error),
@@ -102,7 +103,7 @@ fn detach_keys(given: Option<&str>) -> Option<String> {
     given.or(config::setting("detachKeys").as_str()).map(str::to_owned)
 }
 
-/// A container's exit code is ours.
+/// Makes the container's exit code this command's exit code.
 pub(super) fn ended(code: i64) -> Result<()> {
     match code {
         0 => Ok(()),
@@ -193,7 +194,7 @@ impl Session {
     }
 }
 
-/// Starts a container; a `--rm` one that does not start leaves nothing.
+/// Starts a container. A `--rm` container that fails to start is removed.
 async fn start_one(client: &Client, id: &str, remove: bool) -> Result<()> {
     let started = client.post(&["containers", id, "start"]).send().await;
     if started.is_err() && remove {
@@ -204,14 +205,14 @@ async fn start_one(client: &Client, id: &str, remove: bool) -> Result<()> {
     started
 }
 
-/// The container's exit code, unless we leave before its end.
+/// Attaches to a container and returns its exit code, or `None` if we detach before it exits.
 async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option<i64>> {
     let attach = session.attach;
     let Attach { stdin, stdout, stderr } = attach;
     let options = [("stream", true), ("stdin", stdin), ("stdout", stdout), ("stderr", stderr)];
     let keys = [("detachKeys", detach_keys(session.detach_keys.as_deref()))];
-    // Attached before the start, so that the first line is not lost; waited for before the start,
-    // so that a container that ends at once is not missed.
+    // Attach before starting the container, so that its first line is not lost. Also begin the wait
+    // before starting it, so that an immediate exit is not missed.
     let streams =
         client.post(&["containers", id, "attach"]).query(&options).query(&keys).upgrade().await?;
     let condition = match session {
@@ -220,8 +221,9 @@ async fn attached(client: &Client, id: &str, session: &Session) -> Result<Option
         _ => "not-running",
     };
     let waiting = shoal_spawn::spawn(container::exit_code(client, id, condition).await?);
-    // Only a terminal that is typed at can be raw; else Ctrl-C stays a signal, which is passed on.
-    // Caught before the start: a signal may arrive as soon as the program prints its first output.
+    // Raw mode is used only for a TTY with standard input attached. Otherwise Ctrl-C stays a
+    // signal, which is forwarded. Signals are caught before the start, because one may arrive as
+    // soon as the program prints its first output.
     let typed_at = session.tty && attach.stdin;
     let caught = (session.sig_proxy && !typed_at).then(catch_signals).transpose()?;
     if session.start {
@@ -258,7 +260,7 @@ async fn exit_or_detach(
     detachable: bool,
 ) -> Result<Option<i64>> {
     if detachable {
-        // The end of the last process closes the output a moment before the exit is known.
+        // When the last process exits, the output closes shortly before the exit is reported.
         if let Ok(ended) = tokio::time::timeout(EXIT_AFTER_OUTPUT_MAX, &mut waiting).await {
             return ended.map_err(|err| CliError::Protocol(err.to_string()))?.map(Some);
         }
@@ -311,7 +313,8 @@ async fn resize_loop(client: Client, collection: &'static str, id: String) {
 /// Signals that are forwarded to the container, with the daemon's names for them.
 type Caught = [(Signal, &'static str); 6];
 
-/// From here on these signals don't end us, but wait to be passed on.
+/// Starts catching these signals. They no longer terminate this process, and are queued for
+/// forwarding.
 fn catch_signals() -> Result<Caught> {
     let catch = |kind| signal(kind).map_err(CliError::io("catch signals".to_owned()));
     Ok([

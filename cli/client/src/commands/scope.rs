@@ -11,15 +11,17 @@ use crate::args::system::{EventsArgs, SystemCommand};
 use crate::args::volume::VolumeCommand;
 use crate::program::program_name;
 
-/// What stands for the node of the daemon that answers.
+/// The alias for the node of the daemon that handles the request.
 const SELF: &str = "self";
 
 /// What a command is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// The machine that the context names. No other is asked, even if that one is dead.
+    /// The machine that the context names. There is no failover to another machine, even if it is
+    /// down.
     Machine,
-    /// Puts that machine into a cluster, which may be another one than before.
+    /// Like `Machine`, but makes the machine a member of a cluster, possibly a different one than
+    /// before.
     Membership,
     /// The cluster, through whichever manager answers.
     Cluster,
@@ -194,7 +196,7 @@ fn of_events(args: &EventsArgs) -> Scope {
     cluster_if(!are_local_events(args) && args.node.as_deref() != Some(SELF))
 }
 
-/// Whether `events` shows those of one daemon, as Docker's client does.
+/// Whether `events` shows only one daemon's events, as Docker's client does.
 pub(super) fn are_local_events(args: &EventsArgs) -> bool {
     let is_plain = args.service.is_none() && args.stack.is_none() && args.node.is_none();
     args.local || (is_plain && !args.important && program_name() == "docker")

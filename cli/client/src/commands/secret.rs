@@ -72,7 +72,8 @@ pub(super) async fn dispatch(
     }
 }
 
-/// Finds what `--secret` or `--config`, or their `-add`, name.
+/// Looks up the secrets or configs named by `--secret`, `--config`, `--secret-add` or
+/// `--config-add`.
 pub(super) async fn resolve(
     client: &Client,
     kind: SecretKind,
@@ -132,7 +133,7 @@ async fn ls(client: &Client, kind: SecretKind, args: &ListArgs) -> Result<()> {
     print(&list::render(&rows, &columns, &[], &style(args, &format!("{kind}Format"), "ID"))?)
 }
 
-/// Reads the file. Of one that is too large it reads just enough for the daemon to refuse it.
+/// Reads the file. If it is too large, reads just enough for the daemon to reject it.
 fn data(kind: SecretKind, file: &Path) -> Result<Base64> {
     let source: Box<dyn Read> = match file.to_str() {
         Some("-") => Box::new(std::io::stdin()),

@@ -160,7 +160,7 @@ pub(super) async fn ls(client: &Client, args: ListArgs) -> Result<()> {
     print(&list::render(&rows, COLUMNS, &[], &style)?)
 }
 
-/// A scheduled job has no replicas between its runs, so its row tells of the last one.
+/// A scheduled job has no replicas between its runs, so its row describes the last run instead.
 fn last_run(job: &Service) -> String {
     let last = job.shoal.last_run.as_ref();
     last.map_or_else(
@@ -169,7 +169,7 @@ fn last_run(job: &Service) -> String {
     )
 }
 
-/// Shows the tasks of the services that are found, and then reports the others.
+/// Shows the tasks of the services that were found, and then reports the services that were not.
 async fn ps(client: &Client, mut args: PsArgs) -> Result<()> {
     let mut ids = Vec::new();
     let mut paused = Vec::new();
@@ -241,7 +241,7 @@ async fn inspect(client: &Client, args: InspectArgs) -> Result<()> {
     .await
 }
 
-/// Puts the names of these networks in the place of their ids.
+/// Replaces the ids of these networks with their names.
 fn name_networks(service: &mut Value, networks: &[Network]) {
     let attached = service.pointer_mut("/Spec/TaskTemplate/Networks").and_then(Value::as_array_mut);
     for target in attached.into_iter().flatten().filter_map(|it| it.get_mut("Target")) {
@@ -281,11 +281,11 @@ async fn scale(client: &Client, args: ScaleArgs) -> Result<()> {
 /// How a changed spec is sent.
 #[derive(Clone, Copy, Default)]
 struct Sending {
-    /// The daemon takes the previous spec instead.
+    /// If set, the daemon uses the previous spec instead of the one that is sent.
     rollback: bool,
     /// Whether to send the user's credentials for the image's registry.
     with_auth: bool,
-    /// The percentage of requests on which the spec is tried.
+    /// The percentage of requests that go to the new spec as a canary.
     canary: Option<u8>,
 }
 

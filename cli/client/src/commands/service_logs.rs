@@ -20,8 +20,8 @@ use shoal_wire::v1::log::{
 };
 use std::time::SystemTime;
 
-/// How many more lines of each container a follower asks for, to get those that were written since
-/// it has read the tail.
+/// How many extra lines per container `--follow` requests, to catch up on lines that were written
+/// after it read the tail.
 const CATCH_UP_LINES: u64 = 500;
 
 pub(super) async fn of_service(client: &Client, mut args: LogsArgs) -> Result<()> {
@@ -33,7 +33,7 @@ pub(super) async fn of_service(client: &Client, mut args: LogsArgs) -> Result<()
             match client.get(&["tasks", name]).json::<Task>().await {
                 Ok(task) => (&TASK_LOGS, task.service_id, task.spec),
                 Err(CliError::Daemon { code: ErrorCode::NotFound, message, .. }) => {
-                    // Docker's words, with the names that the daemon suggests.
+                    // Use Docker's error message, plus the names that the daemon suggests.
                     let hint = message.strip_prefix(&format!("task {name} not found"));
                     let hint = hint.unwrap_or_default();
                     return Err(CliError::Refused(format!(
@@ -101,7 +101,7 @@ fn query(flags: &LogFlags, grep: Option<String>) -> Result<LogsQuery> {
     })
 }
 
-/// `head` makes what stands between a line's time and its text.
+/// `head` formats the text between a line's timestamp and its message.
 async fn print_logs(
     client: &Client,
     call: &dyn Fn(&LogsQuery) -> Call,
@@ -124,7 +124,8 @@ async fn print_logs(
         };
         let outcome = read_lines(past, flags, &mut keep).await;
         tail.take().iter().try_for_each(&mut print)?;
-        // A follower asks again anyway, and meets any error that lasts.
+        // With `--follow` the request is repeated anyway, so a persistent error will be reported
+        // then.
         if !flags.follow {
             return outcome;
         }
@@ -159,7 +160,7 @@ async fn read_lines(
             }
         }
     }
-    // A follower gets the missing lines when their node is back.
+    // With `--follow`, the missing lines arrive once their node is reachable again.
     if !is_complete && !flags.follow {
         return Err(CliError::refused("the logs are incomplete, because a node did not answer"));
     }
@@ -170,7 +171,7 @@ fn source(line: &LogLine) -> String {
     format!("{} {:?}", line.task_id, line.stream)
 }
 
-/// The names of tasks, as wide as the widest so far.
+/// The column of task names, padded to the widest name so far.
 #[derive(Default)]
 struct Column(usize);
 
@@ -186,8 +187,8 @@ fn place(line: &LogLine) -> String {
     if line.slot == 0 { line.node_id.clone() } else { line.slot.to_string() }
 }
 
-/// What the log options have asked for. As in Docker, a raw line has its origin before that, and
-/// all is escaped.
+/// Formats the attributes that the log options select. As in Docker, a raw line lists its origin
+/// first, and everything is escaped.
 fn details(line: &LogLine, is_raw: bool, service_id: &str) -> String {
     let own = line.attributes.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     if !is_raw {

@@ -1,4 +1,4 @@
-//! Images between nodes: `image push --cluster`, and the wait for a second copy.
+//! Distributes images between nodes: `image push --cluster`, and the wait for a second copy.
 
 use crate::args::image::TransferArgs;
 use crate::client::Client;
@@ -15,7 +15,7 @@ const COPY_POLL: Duration = Duration::from_millis(200);
 const COPY_IDLE_MAX: Duration = Duration::from_secs(10);
 const COPY_WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// Brings an image to every node, and prints what each has lacked.
+/// Copies an image to every node, and prints what each node was missing.
 pub(super) async fn push(client: &Client, args: TransferArgs) -> Result<()> {
     let TransferArgs { image: name, quiet, platform, .. } = args;
     if platform.is_some() {
@@ -41,8 +41,8 @@ pub(super) async fn push(client: &Client, args: TransferArgs) -> Result<()> {
     print(&format!("{name}: digest: {}\n", answer.digest))
 }
 
-/// Waits until the images of a service that no registry has are on two nodes. If that does not
-/// happen, it warns and returns: the service itself runs well.
+/// Waits until those of a service's images that are in no registry are stored on two nodes. If that
+/// does not happen, it only warns, because the service itself runs fine.
 pub(super) async fn await_second_copy(client: &Client, service: &str, quiet: bool) {
     let mut wait = CopyWait::new(quiet);
     let ended = wait_until(Changes::every(COPY_POLL), async || {
@@ -53,12 +53,12 @@ pub(super) async fn await_second_copy(client: &Client, service: &str, quiet: boo
     drop(ended.await);
 }
 
-/// Asks how far the second copy of a service's images has come.
+/// Queries the progress of the second copy of a service's images.
 pub(super) async fn second_copy(client: &Client, service: &str) -> SecondCopy {
     match client.v1(&SECOND_COPY, &[service]).send().await {
         Ok(copy) => copy,
         Err(error) if is_retryable(&error, client.has_had_answer()) => SecondCopy::Unknown,
-        // An older daemon does not know the question.
+        // An older daemon does not support this request.
         Err(_) => SecondCopy::Done,
     }
 }
@@ -68,7 +68,8 @@ pub(super) struct CopyWait {
     began: Instant,
     /// When a transfer was last seen.
     active: Instant,
-    /// A transfer that lasts this long is mentioned. `None`: it was, or never is.
+    /// A transfer that lasts this long is reported to the user. `None`: it was already reported, or
+    /// never will be.
     announce_after: Option<Duration>,
 }
 

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// Time between two readings.
 const PERIOD: Duration = Duration::from_secs(1);
-/// The narrowest column of a list of processes, as docker's.
+/// Minimum column width of a process list, as in Docker.
 const PROCESS_COLUMN_WIDTH: usize = 20;
 
 pub(crate) async fn stats(client: &Client, args: StatsArgs) -> Result<()> {
@@ -53,7 +53,8 @@ pub(crate) async fn top(client: &Client, args: TopArgs) -> Result<()> {
     print(&list::aligned(cells, PROCESS_COLUMN_WIDTH))
 }
 
-/// Shows the `local` containers, or else the cluster, from the second reading on.
+/// Shows stats for the `local` containers, or else for the cluster, starting with the second
+/// sample.
 async fn watch(
     client: &Client,
     local: Option<&StatsArgs>,

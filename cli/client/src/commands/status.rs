@@ -23,7 +23,7 @@ const EXIT_UNKNOWN: u8 = 3;
 /// The most problems that are shown, so that they fit on a screen. It also limits the effects shown
 /// of each problem.
 const SHOWN_MAX: usize = 10;
-/// The services with trouble that the summary names.
+/// Maximum number of services with problems that the summary lists by name.
 const NAMES_MAX: usize = 3;
 
 pub(super) async fn status(client: &Client, all: bool, format: FormatArgs) -> Result<()> {
@@ -37,7 +37,7 @@ pub(super) async fn status(client: &Client, all: bool, format: FormatArgs) -> Re
         Some(format) => format.render(&serde_json::to_value(&status).map_err(protocol)?)? + "\n",
         None => screen(&status, if all { usize::MAX } else { SHOWN_MAX }, SystemTime::now().into()),
     });
-    // A reader that has gone away, such as `head`, must not turn trouble into success.
+    // A broken pipe, as from `head`, must not turn a failing exit code into success.
     match status.health {
         StatusHealth::Critical => Err(CliError::Exit(EXIT_CRITICAL)),
         StatusHealth::Unknown => Err(CliError::Exit(EXIT_UNKNOWN)),
@@ -87,8 +87,8 @@ fn screen(status: &Status, shown_max: usize, now: Timestamp) -> String {
     harmless(&text)
 }
 
-/// The lines above the conditions. They begin with the problems, so that they never look well above
-/// one.
+/// Formats the summary above the conditions. It starts with the problem count, so that it never
+/// looks healthy when problems are listed below it.
 fn summary(status: &Status) -> String {
     let node = &status.node;
     let containers = ("Containers", format!("{} running", of(&status.containers)));
@@ -154,8 +154,8 @@ fn services(status: &Status) -> String {
     }
 }
 
-/// What has happened, what that means, what follows from it, and the next step. A daemon of 0.1.0
-/// sends no meaning.
+/// Formats one problem: what happened, what it means, its effects, and the next step. A 0.1.0
+/// daemon does not send the meaning.
 fn entry(
     problem: &Problem,
     conditions: &BTreeMap<&String, &Condition>,
@@ -167,7 +167,8 @@ fn entry(
     };
     let cause = *conditions.get(&problem.cause)?;
     let mut details = Vec::new();
-    // The meaning of a notice calls it harmless, which graver effects belie.
+    // A notice's meaning describes it as harmless, so omit the meaning if the notice has more
+    // severe effects.
     if cause.severity > Severity::Notice || problem.severity == Severity::Notice {
         details.push(cause.meaning.clone());
     }

@@ -90,7 +90,7 @@ pub(super) const fn availability(flag: Availability) -> node::Availability {
 
 pub(crate) async fn join(client: &Client, args: JoinArgs) -> Result<()> {
     let role = if args.token.split('-').count() >= 4 { "the swarm" } else { "a swarm" };
-    // Only a node that is a member already gets through without a token.
+    // The token `none` works only for a node that is already a member.
     let is_member = args.token == "none";
     let request = JoinRequest {
         listen_addr: args.listen_addr.unwrap_or_default(),

@@ -39,8 +39,8 @@ pub(crate) async fn dispatch(client: &Client, command: SystemCommand) -> Result<
     }
 }
 
-/// Templates see an answer as the daemon sent it, with fields that this client does not know. Our
-/// own texts use its type.
+/// Converts a response to its type, for Shoal's own output. Templates get the raw response instead,
+/// including fields that this client does not know.
 fn typed<T: DeserializeOwned>(answer: &Value) -> Result<T> {
     Ok(shoal_wire::go::decode(answer.clone()).map_err(protocol)?.value)
 }

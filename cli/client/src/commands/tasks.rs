@@ -29,10 +29,10 @@ const RAW: &str = "id: {{.ID}}\nname: {{.Name}}\nimage: {{.Image}}\nnode: {{.Nod
     desired_state: {{.DesiredState}}\ncurrent_state: {{.CurrentState}}\nerror: {{.Error}}\n\
     ports: {{.Ports}}\n";
 
-/// Characters of an error in a table, as docker's.
+/// Maximum width of an error in a table, as in Docker.
 const ERROR_WIDTH: usize = 30;
 
-/// The tasks that fit the filters, also those of `svc run`.
+/// Fetches the tasks that match the filters, including the one-off tasks of `svc run`.
 pub(crate) async fn fetch(
     client: &Client,
     filters: &HashMap<String, Vec<String>>,
@@ -56,7 +56,7 @@ fn node_names(nodes: &[Node]) -> BTreeMap<String, String> {
     nodes.iter().filter_map(named).collect()
 }
 
-/// What to add to the state of a task on each node that does not answer, by the node's id.
+/// Returns, for each unreachable node's id, the suffix to add to the state of its tasks.
 fn silences(nodes: &[Node]) -> BTreeMap<String, &'static str> {
     let silence = |node: &Node| match node.status.state {
         NodeState::Down | NodeState::Disconnected => Some((node.id.clone(), " (node is down)")),
@@ -133,7 +133,7 @@ fn quoted(error: &str, no_trunc: bool) -> String {
     }
 }
 
-/// Puts the id of its service in the place of that service's name.
+/// Replaces the service name in the task's name with the service id.
 fn name_by_id(task: &mut Task) {
     let name = task.name.clone();
     let place = name.rsplit('.').next().unwrap_or_default();

@@ -28,7 +28,8 @@ pub(super) fn apply(settings: &mut ClusterSettings, flags: &TraefikFlags) -> boo
     is_given
 }
 
-/// Lists what the labels open with these settings, and asks unless `force` is set.
+/// Lists what the Traefik labels would expose with these settings, and asks for confirmation unless
+/// `force` is set.
 pub(super) async fn review(
     client: &Client,
     settings: &mut ClusterSettings,

@@ -14,8 +14,8 @@ use std::time::SystemTime;
 
 /// The width of a chart in characters.
 pub(super) const CHART_POINTS: u32 = 20;
-/// A table asks for many steps for each character, so that its peaks and its end are sharper than
-/// its charts.
+/// How many data points a table requests. There are many per chart character, so that the table's
+/// peak and latest values are more precise than its charts.
 pub(super) const STEPS: u32 = CHART_POINTS * 18;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const DAY_S: u32 = 24 * 3_600;
@@ -113,7 +113,8 @@ fn mean(column: &[Option<u64>]) -> u64 {
     known.clone().fold(0, u64::saturating_add) / known.count().max(1) as u64
 }
 
-/// A bar has the peak of its steps, from zero to the peak of all. A gap is a dot.
+/// Draws a bar chart. Each bar shows the maximum of its steps, on a scale from zero to the overall
+/// maximum. Missing data is shown as a dot.
 pub(super) fn chart(column: &[Option<u64>]) -> String {
     let top = u128::from(peak(column).max(1));
     let bar = |steps: &[Option<u64>]| match steps.iter().flatten().max() {

@@ -123,8 +123,8 @@ fn warn_of_what_stays(admin: &str) {
     );
 }
 
-/// The stacks whose deployment by `author` has not ended. A failure is left to the request that
-/// follows.
+/// Returns the stacks that have an unfinished deployment by `author`. Errors are ignored, and left
+/// for the next request to report.
 async fn stacks_being_deployed(client: &Client, author: &str) -> Vec<String> {
     let stacks = client.v1(&STACKS, &[]).send().await.unwrap_or_default();
     let unfinished = stacks.into_iter().filter(|stack| {
@@ -184,8 +184,8 @@ async fn add(client: &Client, args: AddUserArgs) -> Result<()> {
     print(&format!("{}\n", added.address))
 }
 
-/// A claim that is given twice is refused, because dropping one would let in more than was asked
-/// for.
+/// A duplicate claim is rejected, because dropping either value would grant more access than was
+/// requested.
 fn claims(subject: Option<&str>, pairs: &[String]) -> Result<BTreeMap<String, String>> {
     let mut claims = BTreeMap::from_iter(subject.map(|text| (SUBJECT.to_owned(), text.to_owned())));
     for pair in pairs {
@@ -234,8 +234,8 @@ fn style<'a>(args: &'a TableArgs, id: &'static str) -> ListStyle<'a> {
     ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some(id) }
 }
 
-/// For a cluster that has gone back to an earlier state, in which somebody may have access who had
-/// lost it.
+/// Warns about existing users and tokens after a cluster was reverted to an earlier state. Access
+/// that had been revoked may be valid again.
 pub(super) async fn warn_of_old_logins(client: &Client) {
     let mut names = Vec::new();
     for list in [&USERS, &TOKENS] {

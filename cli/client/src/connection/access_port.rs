@@ -1,7 +1,7 @@
-//! TLS towards a cluster's access port, and the token that requests carry there.
+//! TLS to a cluster's access port, and the token that is sent with requests to that port.
 //!
-//! *Invariant:* a token or a certificate is shown only to a server whose chain ends in the pinned
-//! root.
+//! *Invariant:* a token or a client certificate is sent only to a server whose certificate chain
+//! ends in the pinned root.
 
 use super::tls::{self, TlsFiles};
 use crate::error::{CliError, Result};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// The variable that holds a token.
 pub(crate) const TOKEN_VARIABLE: &str = "SHOAL_TOKEN";
 
-/// How a client recognises an access port, and logs in there.
+/// How a client verifies an access port's identity, and logs in to it.
 #[derive(Clone)]
 pub(crate) enum PortAccess {
     /// Without a login, at a host name whose certificate this computer's own CAs verify.
@@ -72,8 +72,8 @@ fn malformed() -> CliError {
     ))
 }
 
-/// Trusts the last certificate of the server's chain if its SHA-256 is the pin, and verifies the
-/// first one with it.
+/// Trusts the last certificate in the server's chain as the root if its SHA-256 matches the pin,
+/// and verifies the leaf certificate against that root.
 #[derive(Debug)]
 struct PinnedRoot {
     pin: String,

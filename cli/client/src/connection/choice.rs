@@ -1,8 +1,8 @@
 //! The context that `context use` has chosen.
 //!
-//! `shoal` keeps a choice of its own, so that `docker compose up` on the user's computer never goes
-//! to a cluster by surprise. Until it has one, it follows Docker's. Under the name `docker` only
-//! Docker's counts.
+//! `shoal` stores its current context separately from Docker's, so that `docker compose up` on the
+//! user's computer never goes to a cluster unexpectedly. Until one is stored, it uses Docker's
+//! current context. When invoked as `docker`, it uses only Docker's.
 
 use super::config::{self, ConfigFile};
 use super::context::DEFAULT;
@@ -29,7 +29,8 @@ pub(crate) fn choose(name: &str) -> Result<()> {
     if program_name() == "docker" { choose_for_docker(name) } else { choose_for_shoal(name) }
 }
 
-/// For a context that is removed: whichever program has chosen it goes back to the default.
+/// Deselects a context that is being removed: any program that has it as its current context
+/// returns to the default.
 pub(crate) fn withdraw(name: &str) -> Result<()> {
     if own().is_some_and(|own| own == name) {
         choose_for_shoal(DEFAULT)?;
@@ -40,8 +41,8 @@ pub(crate) fn withdraw(name: &str) -> Result<()> {
     Ok(())
 }
 
-/// A file of its own, because Docker's client drops the keys that it does not know from
-/// `config.json`.
+/// Returns the file that stores `shoal`'s current context. It is a separate file because Docker's
+/// client drops unknown keys from `config.json`.
 fn own_file() -> PathBuf {
     config::dir().join("shoal-context")
 }

@@ -28,7 +28,8 @@ pub(crate) fn dir() -> &'static Path {
     choose_dir(None)
 }
 
-/// One setting, or null. A file that can't be read costs a warning, not the command.
+/// Returns one setting, or null. An unreadable file causes a warning, and does not fail the
+/// command.
 pub(crate) fn setting(key: &str) -> &'static Value {
     static ALL: OnceLock<Value> = OnceLock::new();
     &ALL.get_or_init(|| {

@@ -13,24 +13,24 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-/// The context that is not stored: flags and environment make it.
+/// The name of the default context. It is not stored, but derived from flags and the environment.
 pub(crate) const DEFAULT: &str = "default";
 
-/// The key in `Metadata` under which a login has the pin of its access port. Docker's client keeps
-/// it.
+/// The `Metadata` key under which a login stores its access port's pin. Docker's client preserves
+/// that key.
 const PIN_KEY: &str = "ShoalPin";
 
 pub(crate) struct Context {
     /// `meta.json`, an object. Fields of other programs are preserved.
     pub(crate) meta: Value,
-    /// The content of those of [`tls::FILES`] that it has.
+    /// The content of each of the [`tls::FILES`] that this context has.
     pub(crate) files: BTreeMap<&'static str, Vec<u8>>,
-    /// A login's token. It is a file beside `meta.json`, because Docker's client warns of unknown
-    /// files among the others.
+    /// A login's token. It is stored next to `meta.json`, because Docker's client warns about
+    /// unknown files among the TLS files.
     token: Option<String>,
 }
 
-/// The part of a `meta.json` that says where a context leads.
+/// The part of a `meta.json` that contains the context's address.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Addressed {
@@ -70,7 +70,7 @@ impl Context {
         Self { meta, files, token: None }
     }
 
-    /// Leads the context to the daemon of another one, with that one's login.
+    /// Points this context at the daemon of `other`, and takes over its credentials.
     pub(crate) fn lead_to(&mut self, mut other: Self) {
         self.meta["Endpoints"]["docker"] = other.meta["Endpoints"]["docker"].take();
         if let Some(metadata) = self.meta["Metadata"].as_object_mut() {
@@ -116,7 +116,7 @@ impl Context {
         self
     }
 
-    /// Certificates go first: a context must never be seen without them.
+    /// Certificates are written first, so that a context is never visible without them.
     pub(crate) fn save_as(mut self, name: &str) -> Result<()> {
         for file in tls::FILES {
             let path = certificates(name).join(file);
@@ -154,7 +154,7 @@ pub(crate) fn list() -> Result<Vec<Value>> {
     dirs.filter(|dir| dir.join("meta.json").exists()).map(|dir| read_meta(&dir)).collect()
 }
 
-/// The address of each stored context that leads to a daemon, by the context's name.
+/// Returns the address of each stored context that points to a daemon, keyed by context name.
 pub(crate) fn addresses() -> Result<BTreeMap<String, String>> {
     let all = list()?.into_iter().filter_map(|meta| Addressed::deserialize(meta).ok());
     Ok(all.map(|context| (context.name, context.endpoints.docker.host)).collect())

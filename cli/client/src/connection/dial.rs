@@ -33,7 +33,7 @@ use tokio_rustls::TlsConnector;
 
 const CONNECT_MAX: Duration = Duration::from_secs(30);
 
-/// Opens a connection to the daemon of this very process.
+/// Opens a connection to the daemon that runs in this same process.
 pub(crate) type Connect = Arc<dyn Fn() -> io::Result<UnixStream> + Send + Sync>;
 
 /// A daemon as the user names it.
@@ -52,11 +52,11 @@ impl Endpoint {
     }
 }
 
-/// An endpoint that was understood. Nothing is opened until it is used.
+/// A parsed endpoint that can open connections. It connects lazily.
 ///
-/// Keep it for as long as the machine may be needed: it holds the ssh session that all requests
-/// share, and spaces out the attempts to log in. A login whose request is given up goes on, and
-/// serves a later one.
+/// Keep the dialer for as long as the machine may be needed: it owns the ssh session that all
+/// requests share, and rate-limits login attempts. If a request is cancelled, its login continues,
+/// and serves a later request.
 pub(crate) struct Dialer {
     pub(crate) host: String,
     way: Transport,
@@ -86,16 +86,16 @@ enum Transport {
     },
 }
 
-/// What is the same at all managers of a cluster's access port.
+/// The connection settings that are the same for the access port of every manager in a cluster.
 #[derive(Clone)]
 struct PortLogin {
     tls: TlsConnector,
-    /// Whether the server is recognised by its root, at whichever address.
+    /// Whether the server is verified by its pinned root CA, regardless of its address.
     is_pinned: bool,
     bearer: Option<HeaderValue>,
 }
 
-/// What the next request travels on.
+/// The connection that the next request uses.
 enum Next {
     Idle(SendRequest<Body>),
     /// A new connection. Only ssh has slots.
@@ -153,7 +153,8 @@ impl Dialer {
         Ok(Self::by(format!("tcp://{authority}"), Transport::Port { authority, login }))
     }
 
-    /// Another manager of the same cluster. At an access port it gets the same login.
+    /// Returns a dialer for another manager of the same cluster. For an access port, it uses the
+    /// same credentials.
     pub(super) fn beside(&self, host: &str) -> Result<Self> {
         match &self.way {
             Transport::Port { login, .. } => Self::at_port(host, login.clone()),
@@ -200,7 +201,8 @@ impl Dialer {
         Self { host, way, pool: Arc::default(), turn: Mutex::default() }
     }
 
-    /// `ssh` asks the user nothing, shows nothing, and refuses a host whose key it does not know.
+    /// Makes `ssh` non-interactive: it shows no prompts or output, and refuses a host whose key it
+    /// does not know.
     pub(crate) fn unattended(mut self) -> Self {
         if let Transport::Ssh { relay, .. } = &mut self.way {
             relay.remote.login.is_unattended = true;
@@ -225,11 +227,12 @@ impl Dialer {
         Some(relay.remote.login.command(&format!("{client} {words}")))
     }
 
-    /// Sends a request, and waits for the head of its answer without a deadline: `stop -t -1` or a
-    /// large `cp` is answered when it is done. With a `limit`, the daemon allows only that much.
+    /// Sends a request, and waits for the response headers. There is no timeout, because
+    /// `stop -t -1` or a large `cp` responds only when it is done. With a `limit`, the daemon
+    /// restricts the request to that limit.
     ///
-    /// After an error other than [`CliError::Connect`], [`CliError::WrongServer`] and
-    /// [`CliError::Denied`], the daemon may have carried it out.
+    /// After any error other than [`CliError::Connect`], [`CliError::WrongServer`] and
+    /// [`CliError::Denied`], the daemon may have executed the request.
     pub(crate) async fn send(
         &self,
         mut request: Request<Body>,
@@ -262,8 +265,8 @@ impl Dialer {
         }
     }
 
-    /// Opens a connection for the caller alone. Through ssh, only its first read may tell that the
-    /// daemon is down.
+    /// Opens a dedicated connection for the caller. Over ssh, a daemon that is down may be detected
+    /// only at the first read.
     pub(crate) async fn connect(&self) -> Result<Box<dyn Stream>> {
         self.connect_in(None).await
     }
@@ -284,8 +287,8 @@ impl Dialer {
         }
     }
 
-    /// Asks for the limit with a ping, because an older daemon would carry out a real request
-    /// before its answer gives it away.
+    /// Negotiates the limit with a ping. With a real request, an older daemon would execute it
+    /// before its response revealed that it ignores the limit.
     async fn begin_http(
         &self,
         slot: Option<Slot>,
@@ -331,7 +334,8 @@ impl Dialer {
         })
     }
 
-    /// What it means that TLS has failed, if that is the error. Some server runs there, then.
+    /// Explains `err` if it is a TLS failure. Such a failure means that some server is listening at
+    /// the address.
     fn wrong_server(&self, err: &io::Error) -> Option<String> {
         let err = err.get_ref()?.downcast_ref::<rustls::Error>()?;
         let is_pinned = matches!(&self.way, Transport::Port { login, .. } if login.is_pinned);

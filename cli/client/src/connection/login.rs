@@ -21,18 +21,18 @@ use tokio::time::Instant;
 const EXIT_SSH: i32 = 255;
 /// The timeout of an ssh login. It is long because the user may have to type a passphrase.
 pub(crate) const LOGIN_MAX: Duration = Duration::from_secs(300);
-/// The least time between two attempts to log in. `ufw limit` locks out who connects six times in
+/// Minimum time between two login attempts. `ufw limit` blocks a client that connects six times in
 /// 30 s.
 pub(crate) const LOGIN_PAUSE: Duration = Duration::from_secs(7);
-/// How long ssh's control master stays open after its last use. That exceeds the 30 s in which `ufw
-/// limit` counts connections, so that no pace of commands triggers the limit.
+/// How long ssh's control master stays open after its last use. This exceeds the 30 s window in
+/// which `ufw limit` counts connections, so commands can't trigger that limit at any rate.
 const PERSIST_SECONDS: u32 = 35;
 const PERSIST_VARIABLE: &str = "SHOAL_SSH_PERSIST";
 /// How long a command waits for another command's ssh login, in order to share it. That is enough
 /// for a high-latency link. A login that takes longer may be waiting for its user, or be stopped.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(5);
 const TURN_POLL_PERIOD: Duration = Duration::from_millis(10);
-/// Only the end of a longer output is kept.
+/// Size limit for captured output. Only the tail of a longer output is kept.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
 /// The most lines of ssh's error output that are shown. That is enough for the whole warning about
 /// a changed host key.
@@ -48,14 +48,14 @@ const OPTIONS: [&str; 9] = [
     "-k",
     "-oClearAllForwardings=yes",
     "-oConnectTimeout=15",
-    // A line counts as dead after 15 to 20 s of silence. Less would end a terminal or a build at
-    // every change of Wi-Fi.
+    // A connection counts as dead after 15 to 20 s without a response. A shorter timeout would kill
+    // a terminal or a build whenever the Wi-Fi network changes.
     "-oServerAliveInterval=5",
     "-oServerAliveCountMax=3",
     "-oControlMaster=auto",
 ];
 
-/// The way into one machine. Equal values share their login, also between processes.
+/// The ssh login settings for one machine. Equal values share one login, even across processes.
 #[derive(Clone)]
 pub(crate) struct Login {
     /// The last arguments of `ssh` before the command.
@@ -77,9 +77,9 @@ impl Login {
         ssh
     }
 
-    /// Lets one of the commands that start together log in, and holds the others back until they
-    /// can share that login. The one gets a lock, which it keeps until its session has begun. The
-    /// others wait for [`TURN_WAIT_MAX`] at most.
+    /// Lets only one of several concurrently started commands log in, and makes the others wait
+    /// until they can share that login. That one command gets a lock, which it keeps until its
+    /// session has started. The others wait for [`TURN_WAIT_MAX`] at most.
     pub(super) async fn take_turn(&self) -> Option<File> {
         let machine = hex::encode(&Sha256::digest(self.place.join(" ").as_bytes())[..8]);
         let path = control_path()?.replace("%C", &format!("{machine}.lock"));
@@ -96,8 +96,8 @@ impl Login {
         None
     }
 
-    /// Makes the next command log in anew. What runs already goes on. Returns whether there was a
-    /// login. It blocks for a moment, but needs no answer from the machine.
+    /// Makes the next command log in again. Running sessions continue. Returns whether there was a
+    /// shared login. It blocks briefly, but needs no response from the machine.
     pub(crate) fn retire(&self) -> bool {
         let mut ssh = self.ssh();
         ssh.arg("-Ostop").args(&self.place);
@@ -119,8 +119,8 @@ impl Login {
     }
 }
 
-/// The pattern for the sockets of logins. `None` if there is no directory that is closed to other
-/// users.
+/// Returns the path pattern for ssh's control sockets. `None` if no directory is available that
+/// other users can't access.
 fn control_path() -> Option<String> {
     let user = nix::unistd::geteuid().as_raw();
     // Not in $TMPDIR, which on macOS is too long for the path of a socket.
@@ -145,8 +145,8 @@ fn control_path() -> Option<String> {
 /// A process that is ended when this value is dropped, or when this process dies in any way.
 pub(crate) struct Tethered {
     pub(crate) child: Child,
-    /// A shell that waits for the end of a pipe from this process. macOS has no signal for a
-    /// parent's death.
+    /// A shell that waits for EOF on a pipe from this process, to detect its death. macOS has no
+    /// parent-death signal.
     guard: Option<Child>,
 }
 
@@ -202,7 +202,7 @@ pub(crate) async fn read_tail(stream: &mut Option<impl AsyncRead + Unpin>, kept:
     }
 }
 
-/// The end of what `ssh` or its command has said, safe for a terminal.
+/// Returns the tail of the output of `ssh` or its command, made safe for a terminal.
 pub(crate) fn last_lines(said: &[u8]) -> String {
     let text = String::from_utf8_lossy(said);
     let lines: Vec<_> = text.lines().collect();

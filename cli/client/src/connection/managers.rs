@@ -1,9 +1,10 @@
-//! Sends the requests about a cluster to a manager that answers, and turns to another when that one
-//! is lost.
+//! Sends cluster requests to a reachable manager, and fails over to another when that manager is
+//! lost.
 //!
-//! *Invariants:* no answer is used, and no change is sent, before the manager has shown that it is
-//! of the context's cluster. A request that may change something is sent once, and is never
-//! abandoned here. Only for the context's own machine may `ssh` ask the user about a host key.
+//! *Invariants:* no response is used, and no write is sent, until the manager has proved that it
+//! belongs to the context's cluster. A request that may change something is sent only once, and
+//! this module never cancels it. `ssh` may prompt about a host key only for the context's own
+//! machine.
 
 use super::dial::Dialer;
 use super::pool::Body;
@@ -31,12 +32,12 @@ use std::time::Duration;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
-/// A manager that has sent nothing for this long is asked whether it is still there.
+/// A manager that has sent nothing for this long is probed to check that it is still reachable.
 const QUIET_MAX: Duration = Duration::from_millis(1_500);
-/// How often a command that runs long renews the list of managers, at least.
+/// Maximum interval at which a long-running command refreshes the list of managers.
 const REFRESH_PERIOD: Duration = Duration::from_secs(30);
 const REFRESH_MAX: Duration = Duration::from_secs(3);
-/// A command about one machine warns of its silence after twice this time.
+/// A machine-scoped command warns after twice this time without a response from its machine.
 const PATIENCE: Duration = Duration::from_millis(2_500);
 const REASON_LINES_MAX: usize = 2;
 const LOOK_PERIOD: Duration = Duration::from_millis(250);
@@ -46,7 +47,7 @@ const IF_IT_IS_DEAD: &str = "\nIf a manager's machine is dead, containers on you
 type Finding = BoxFuture<'static, std::result::Result<Arc<Dialer>, Unanswered>>;
 type Chunks = BoxStream<'static, io::Result<Bytes>>;
 
-/// Why a search has found no manager. All requests that wait for it get a copy.
+/// Why a search found no manager. Every request that is waiting for the search gets a copy.
 #[derive(Clone)]
 struct Unanswered(String);
 
@@ -55,7 +56,7 @@ pub(crate) struct Managers {
     context: String,
     /// The context's own machine.
     home: Arc<Dialer>,
-    /// Whether that machine has been found in another cluster.
+    /// Whether the context's own machine turned out to belong to another cluster.
     is_home_foreign: OnceCell<bool>,
     /// `None` until the first search has succeeded.
     current: watch::Sender<Option<Arc<Dialer>>>,
@@ -64,17 +65,17 @@ pub(crate) struct Managers {
 
 struct State {
     roster: Roster,
-    /// By address. They are kept, because each holds a login.
+    /// The dialers by address. They are cached, because each owns a login.
     dialers: HashMap<String, Arc<Dialer>>,
     search: Option<WeakShared<Finding>>,
     /// When the last search has ended.
     searched: Instant,
-    /// When the current manager has last shown that it works. `None` after a request to it has
+    /// When the current manager last responded successfully. `None` after a request to it has
     /// failed.
     heard: Option<Instant>,
 }
 
-/// The manager that has answered a read. It is an extension of the response.
+/// Identifies the manager that served a read. It is stored in the response's extensions.
 #[derive(Clone)]
 pub(crate) struct Origin {
     managers: Arc<Managers>,
@@ -82,8 +83,8 @@ pub(crate) struct Origin {
 }
 
 impl Managers {
-    /// `None` unless `home` is reached through `ssh` or at an access port: nothing tells where else
-    /// other addresses would have to lead.
+    /// Returns `None` unless `home` is reached through `ssh` or at an access port. For other kinds
+    /// of address, the other managers' addresses can't be derived.
     pub(crate) fn of(context: &str, home: &Arc<Dialer>) -> Option<Arc<Self>> {
         if !home.is_access_port() {
             roster::split(&home.host)?;
@@ -104,7 +105,7 @@ impl Managers {
         }))
     }
 
-    /// Whether there is another machine to turn to.
+    /// Whether there is another manager to fail over to.
     pub(crate) fn has_others(&self) -> bool {
         self.state.lock().roster.others().next().is_some()
     }
@@ -120,7 +121,8 @@ impl Managers {
             let head = request.into_parts().0;
             return self.read(&head, limit).await;
         }
-        // A change that is sent to a dead manager can't be repeated, so a quiet one is asked first.
+        // A write that was sent to a dead manager can't be retried, so probe the manager first if
+        // it has been quiet.
         let manager = if self.is_quiet() { self.search().await? } else { self.manager().await? };
         let answer = manager.send(request, limit).await;
         self.hear(&manager, !is_trouble(&answer));
@@ -135,9 +137,9 @@ impl Managers {
         })
     }
 
-    /// Like [`Dialer::send`], for a request about one machine. If that is the context's own, and
-    /// now a manager of another cluster, a change is refused. A read only gets a warning, so that
-    /// the user can look into it.
+    /// Like [`Dialer::send`], for a machine-scoped request. If the machine is the context's own,
+    /// and has become a manager of another cluster, writes are refused. Reads only get a warning,
+    /// so that the user can investigate.
     pub(crate) async fn send_to_machine(
         &self,
         machine: &Arc<Dialer>,
@@ -159,7 +161,7 @@ impl Managers {
         answer.map_err(|error| self.explain(error))
     }
 
-    /// Warns if the context's own machine names another cluster, and returns whether it does.
+    /// Returns whether the context's own machine reports a different cluster, and warns if it does.
     async fn examine_home(&self) -> bool {
         let ours = self.state.lock().roster.cluster_id.clone();
         if ours.is_empty() {
@@ -180,37 +182,39 @@ impl Managers {
         }
     }
 
-    /// Looks again, and returns whether requests now go to another manager than this one.
+    /// Searches for a manager again, and returns whether requests have switched away from
+    /// `manager`.
     pub(crate) async fn has_replaced(self: &Arc<Self>, manager: &Arc<Dialer>) -> bool {
         self.has_others() && self.search().await.is_ok_and(|found| !Arc::ptr_eq(&found, manager))
     }
 
-    /// Notices a manager that falls silent, and keeps the list fresh. It runs beside a command, and
-    /// never ends.
+    /// Detects a manager that stops responding, and keeps the manager list up to date. It runs
+    /// concurrently with a command, and never returns.
     pub(crate) async fn attend(self: &Arc<Self>) -> Infallible {
         loop {
             tokio::time::sleep(LOOK_PERIOD).await;
             let idle = self.state.lock().searched.elapsed();
             let is_due = idle > REFRESH_PERIOD || (idle > QUIET_MAX && self.is_quiet());
             if is_due && self.current().is_some() {
-                // If nobody answers, the command's own requests tell the user.
+                // If no manager responds, the command's own requests report that to the user.
                 drop(self.search().await);
             }
         }
     }
 
-    /// Renews the list after a change of the managers. If that takes long, the next command does
-    /// it.
+    /// Refreshes the manager list after the set of managers has changed. If that is slow, it is
+    /// left to the next command.
     pub(crate) async fn refresh(self: &Arc<Self>) {
         drop(tokio::time::timeout(REFRESH_MAX, self.search()).await);
     }
 
-    /// Takes the managers from a list of all nodes.
+    /// Updates the manager list from a list of all nodes.
     pub(crate) fn note_nodes(&self, nodes: &[Node]) {
         self.revise(|roster| roster.note_nodes(nodes));
     }
 
-    /// For a command about the context's own machine: why no other is tried, and how to name one.
+    /// Returns a hint for a command about the context's own machine: why there is no failover, and
+    /// how to select another machine.
     pub(crate) fn way_out(&self) -> Option<String> {
         let other = self.state.lock().roster.others().next().cloned();
         let Entry { name, host, .. } = other?;
@@ -244,8 +248,8 @@ impl Managers {
         error
     }
 
-    /// Warns if the context's own machine is silent, because `ssh` takes up to half a minute to
-    /// give up on it. `has_answered` tells whether a request of the command has had its answer.
+    /// Warns if the context's own machine does not respond, because `ssh` takes up to half a minute
+    /// to time out. `has_answered` is set once any request of the command has received a response.
     pub(crate) async fn mind_home(&self, has_answered: &AtomicBool) {
         let Some(way_out) = self.way_out() else { return };
         tokio::time::sleep(PATIENCE).await;
@@ -270,7 +274,8 @@ impl Managers {
                 None => self.search().await?,
             };
             let request = Request::from_parts(head.clone(), Body::default());
-            // The first request travels beside the search, which therefore costs no round trip.
+            // The first request is sent concurrently with the search, so the search adds no round
+            // trip.
             let mut sent = pin!(maybe_done(manager.send(request, limit)));
             let travelling = async {
                 sent.as_mut().await;
@@ -333,11 +338,11 @@ impl Managers {
         }
     }
 
-    /// Ends once requests go to another manager.
+    /// Returns once requests have switched from `manager` to another manager.
     async fn left(&self, manager: &Arc<Dialer>) {
         let mut changes = self.current.subscribe();
         while self.current().is_none_or(|current| Arc::ptr_eq(&current, manager)) {
-            // That fails only without a sender, and `self` is one.
+            // `changed` fails only if the sender is dropped, and `self` owns the sender.
             drop(changes.changed().await);
         }
     }
@@ -346,7 +351,8 @@ impl Managers {
         self.join_search().await.map_err(|Unanswered(text)| CliError::NoManager(text))
     }
 
-    /// The search that is under way, or a new one. Whoever waits for it drives it.
+    /// Returns the search in progress, or starts a new one. The search runs only while a caller
+    /// awaits it.
     fn join_search(self: &Arc<Self>) -> Shared<Finding> {
         let mut state = self.state.lock();
         let known = state.search.as_ref().and_then(WeakShared::upgrade);
@@ -397,7 +403,8 @@ impl Managers {
         Ok(manager)
     }
 
-    /// The current manager stands first, so that a command stays with one for as long as it works.
+    /// The current manager comes first, so that a command keeps using the same manager for as long
+    /// as it works.
     fn candidates(&self, roster: &Roster) -> Vec<Arc<Dialer>> {
         let mut candidates = Vec::from_iter(self.current());
         let mut state = self.state.lock();
@@ -466,8 +473,8 @@ impl Managers {
 }
 
 impl Origin {
-    /// Ends a stream with an error once requests go to another manager. A dead line would take much
-    /// longer to tell.
+    /// Ends a stream with an error once requests fail over to another manager. Detecting the dead
+    /// connection itself would take much longer.
     pub(crate) fn attend(self, chunks: Chunks) -> Chunks {
         stream::unfold(Some((self, chunks)), Self::next).fuse().boxed()
     }
@@ -488,8 +495,8 @@ impl Origin {
     }
 }
 
-/// Whether another manager might do better. A daemon without a leader, or without a manager,
-/// answers with status 503.
+/// Whether the request might succeed on another manager. A daemon that has no leader, or runs no
+/// manager, responds with status 503.
 fn is_trouble(answer: &Result<Response<Incoming>>) -> bool {
     match answer {
         Ok(response) => response.status() == StatusCode::SERVICE_UNAVAILABLE,

@@ -35,7 +35,8 @@ pub(crate) fn host_variable() -> &'static str {
     if program_name() == "docker" { "DOCKER_HOST" } else { "SHOAL_HOST" }
 }
 
-/// Whether flags or the environment name the daemon, so that no file has a say.
+/// Whether flags or the environment select the daemon, in which case no file can override the
+/// choice.
 pub(crate) fn is_named(flags: &GlobalFlags) -> bool {
     let mut variables = [host_variable(), TOKEN_VARIABLE, "DOCKER_CONTEXT"].into_iter();
     flags.context.is_some() || flags.host.is_some() || variables.any(|it| variable(it).is_some())
@@ -45,7 +46,8 @@ pub(crate) fn current_context(flags: &GlobalFlags) -> String {
     let name = match &flags.context {
         Some(name) => name.clone(),
         None if flags.host.is_some() || variable(host_variable()).is_some() => String::new(),
-        // A job with a token must never act as whoever has set up the current context.
+        // A job with a token must never use the credentials of the user who set up the current
+        // context.
         None if variable(TOKEN_VARIABLE).is_some() => String::new(),
         None => variable("DOCKER_CONTEXT").unwrap_or_else(choice::chosen),
     };

@@ -1,11 +1,11 @@
 //! Many connections to a daemon inside one ssh session, each as a stream of HTTP/2.
 //!
-//! The client begins with [`GREETING`]. A `system dial-stdio` that knows it answers itself, and
-//! then connects each stream to the daemon. One of 0.1.0 or of Docker passes it on as a harmless
-//! ping, and the session stays a plain connection.
+//! The client first sends [`GREETING`]. A `system dial-stdio` that recognizes it responds itself,
+//! and then connects each stream to the daemon. The `dial-stdio` of 0.1.0 or of Docker forwards it
+//! as a harmless ping, and the session stays a plain connection.
 //!
-//! *Invariants:* opening a stream costs no round trip. A stream that nobody reads holds up no
-//! other. A broken session is an error on each stream, and never looks like its end.
+//! *Invariants:* opening a stream costs no round trip. A stream that is not being read does not
+//! block the others. A broken session is reported as an error on each stream, never as EOF.
 
 use super::stream::{Stream, Unreached};
 use futures_util::future::BoxFuture;
@@ -29,17 +29,19 @@ use tokio::io::{
 /// Released clients send exactly these bytes, so they never change.
 const GREETING: &[u8] = b"HEAD /_ping HTTP/1.1\r\nHost: shoal\r\nShoal-Multiplex: h2\r\n\r\n";
 const AGREEMENT: &[u8] = b"HTTP/1.1 101 Switching Protocols\r\n";
-/// In the answer to a stream for which the daemon was not reached.
+/// The response header that says why the daemon could not be reached for a stream.
 const CAUSE_HEADER: &str = "shoal-cause";
 const CAUSE_CHARS_MAX: usize = 300;
 const HEAD_BYTES_MAX: u32 = 8 << 10;
-/// The window of OpenSSH's session, so more would gain nothing. It allows up to 20 MB/s at 100 ms.
+/// The flow-control window of a stream. It equals OpenSSH's session window, so a larger one would
+/// gain nothing. It allows up to 20 MB/s at 100 ms.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// The most that HTTP/2 allows, so that stalled streams do not use it up.
+/// The flow-control window of a session. It is the HTTP/2 maximum, so that stalled streams do not
+/// exhaust it.
 const SESSION_WINDOW_BYTES: u32 = (1 << 31) - 1;
 const CHUNK_BYTES: u32 = 64 << 10;
-/// A command may give up any number of requests at once, and HTTP/2's usual bound would take that
-/// for an attack.
+/// Limit on stream resets. A command may cancel any number of requests at once, and HTTP/2's
+/// default limit would treat that as an attack.
 const RESETS_MAX: usize = 10_000;
 /// How long the last bytes of a connection that was dropped may take to arrive.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
@@ -48,10 +50,9 @@ pub(super) const LINGER: Duration = Duration::from_secs(2);
 #[derive(Debug, PartialEq)]
 pub(super) enum Answer {
     Multiplexed,
-    /// The daemon itself, which now waits for the next request.
+    /// The daemon itself responded, and is waiting for the next request.
     Plain,
-    /// The first line of something that is no answer, such as the output of a shell's start-up
-    /// file.
+    /// The first line of unexpected output, such as from a shell's start-up file.
     Noise(String),
 }
 
@@ -124,8 +125,8 @@ pub(crate) async fn await_greeting(
     Ok(None)
 }
 
-/// The server's end of a session whose greeting was read. It lasts until the client goes. Each
-/// stream has a connection of its own, so the session outlasts a restart of the daemon.
+/// Serves a session whose greeting has been read, until the client disconnects. Each stream has its
+/// own connection to the daemon, so the session survives a daemon restart.
 pub(crate) async fn serve(
     mut session: Box<dyn Stream>,
     connect: impl Fn() -> BoxFuture<'static, io::Result<Box<dyn Stream>>>,
@@ -141,7 +142,7 @@ pub(crate) async fn serve(
         .max_pending_accept_reset_streams(RESETS_MAX)
         .max_local_error_reset_streams(None);
     let mut connection = builder.handshake::<_, Bytes>(session).await.map_err(lost)?;
-    // A client that has gone is no failure, however it went.
+    // A client disconnect is not a failure, whether it was clean or not.
     while let Some(Ok((request, respond))) = connection.accept().await {
         let reader =
             Reader { source: ResponseState::Open(request.into_body()), unread: Bytes::new() };
@@ -150,7 +151,7 @@ pub(crate) async fn serve(
     Ok(())
 }
 
-/// Connects one stream to the daemon. An error means that the client has given the stream up.
+/// Connects one stream to the daemon. An error means that the client has cancelled the stream.
 async fn carry(
     mut reader: Reader,
     mut respond: SendResponse<Bytes>,
@@ -187,8 +188,8 @@ async fn carry(
     }
 }
 
-/// Passes on what the daemon writes. It fails when the client gives the stream up, even if the
-/// daemon is silent.
+/// Forwards the daemon's output. Fails when the client cancels the stream, even if the daemon is
+/// sending nothing.
 async fn answer(daemon: &mut (impl AsyncRead + Unpin), writer: &mut Writer) -> io::Result<()> {
     let mut buffer = vec![0; CHUNK_BYTES as usize];
     loop {
@@ -204,8 +205,8 @@ async fn answer(daemon: &mut (impl AsyncRead + Unpin), writer: &mut Writer) -> i
     }
 }
 
-/// Reads to the end. A stream that is dropped earlier is reset, and the client might lose the
-/// answer over that.
+/// Reads to EOF and discards the data. A stream that is dropped before EOF is reset, which could
+/// make the client lose the response.
 async fn discard(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
     tokio::io::copy(reader, &mut tokio::io::sink()).await.map(drop)
 }
@@ -324,7 +325,8 @@ impl AsyncWrite for Writer {
     }
 }
 
-/// Like closing a socket: what was written still arrives. A reset at once would throw it away.
+/// Closes the stream like a socket: data that was already written is still delivered. An immediate
+/// reset would discard it.
 impl Drop for Writer {
     fn drop(&mut self) {
         if self.end().is_ok()

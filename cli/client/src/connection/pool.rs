@@ -1,7 +1,7 @@
-//! HTTP on a connection, and the connections that wait for their next request.
+//! Runs HTTP on a connection, and pools idle connections.
 //!
-//! Reuse pays where a new connection costs round trips: for the dashboard, whose [`Limit`] each one
-//! must confirm, at an access port, and where each one is an ssh session.
+//! Reuse matters where a new connection costs round trips: for the dashboard, whose [`Limit`] must
+//! be confirmed on each connection; at an access port; and where each connection is an ssh session.
 
 use super::relay::SESSIONS_MAX;
 use super::stream::{Stream, Unreached};
@@ -41,13 +41,14 @@ pub(crate) async fn exchange(
 /// Begins HTTP on a connection.
 pub(super) async fn handshake(stream: Box<dyn Stream>) -> hyper::Result<SendRequest<Body>> {
     let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // Ends with the sender or with the peer; its error reaches the request that is under way.
+    // The task ends when the sender is dropped or the peer closes. Its error is reported to the
+    // request in progress.
     shoal_spawn::spawn(connection.with_upgrades());
     Ok(sender)
 }
 
-/// The error of a request that has no answer. It is [`CliError::Connect`] only if the daemon has
-/// got none of it.
+/// Returns the error for a request that got no response. It is [`CliError::Connect`] only if no
+/// part of the request reached the daemon.
 pub(super) fn failure(host: &str, err: &hyper::Error) -> CliError {
     match (Unreached::behind(err), err.source()) {
         (Some(cause), _) => CliError::Connect { socket: host.to_owned(), cause: cause.to_string() },
@@ -92,8 +93,8 @@ impl Pool {
         }
     }
 
-    /// Waits until the answer was read to its end. One that is abandoned or upgraded closes the
-    /// sender instead.
+    /// Returns the connection to the pool once its response has been read completely. A response
+    /// that is dropped or upgraded closes the sender instead.
     pub(super) async fn keep(self: Arc<Self>, mut sender: SendRequest<Body>, limit: Option<Limit>) {
         if sender.ready().await.is_ok() {
             let mut all = self.idle.lock();

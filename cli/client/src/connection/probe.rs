@@ -1,8 +1,8 @@
 //! Asks a daemon, in one round trip, whether it is a manager of the context's cluster, and who the
 //! others are.
 //!
-//! The questions are those of Docker's API, so that every version of Shoal answers them. An access
-//! port has one of its own.
+//! The probe uses Docker's API, so that every version of Shoal supports it. An access port has its
+//! own probe request.
 
 use super::dial::Dialer;
 use super::pool::Body;
@@ -31,13 +31,13 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// old list stays.
 const LIST_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// What a [fit](ManagerFitness::Fit) manager has told.
+/// What a [fit](ManagerFitness::Fit) manager reported about the cluster's managers.
 pub(super) enum News {
     Daemon {
         info: Box<SwarmInfo>,
         managers: Option<Vec<Node>>,
     },
-    /// The ways to an access port, as `HOST:PORT`.
+    /// The addresses of the access port, as `HOST:PORT`.
     Port(Vec<String>),
 }
 
@@ -48,9 +48,9 @@ struct Info {
     swarm: SwarmInfo,
 }
 
-/// Asks whether the daemon is a usable manager of the context's cluster. A `Fallback` outcome
-/// carries no `News`. A daemon that is no manager counts as a fallback only if the context knows no
-/// other, and then its own answers tell the user what it is.
+/// Checks whether the daemon is a usable manager of the context's cluster. A `Fallback` outcome
+/// contains no `News`. A daemon that is not a manager is a fallback only if the context knows no
+/// other manager. Its own responses then tell the user that it is not a manager.
 pub(super) async fn probe(
     dialer: Arc<Dialer>,
     roster: Roster,
@@ -89,8 +89,9 @@ pub(super) async fn probe(
     }
 }
 
-/// The pin has shown the cluster already. A manager that refuses the login or has no leader is a
-/// fallback, whose own answers then tell the user.
+/// Probes an access port, where the pin has already verified the cluster. A manager that rejects
+/// the login or has no leader is a fallback, whose own responses then explain the problem to the
+/// user.
 async fn probe_port(dialer: &Dialer) -> AttemptOutcome<Option<News>> {
     match get::<AccessPort>(dialer, "/shoal/v1/access").await {
         Ok(Some(port)) => AttemptOutcome::Good(Some(News::Port(port.addresses))),
@@ -113,7 +114,7 @@ pub(super) fn stranger(host: &str, context: &str) -> String {
     )
 }
 
-/// Ends when the daemon has answered, or is known not to.
+/// Returns once the daemon has responded, or is known to be unreachable.
 pub(super) async fn ping(dialer: &Dialer) {
     drop(get::<()>(dialer, "/_ping").await);
 }

@@ -9,29 +9,30 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// How long only the first machine is asked. A login over a line of 100 ms takes about as long, so
-/// a live manager is reached within 3 s. The first is not given up then: it may still win.
+/// How long the first machine is tried alone. A login over a link with 100 ms latency takes about
+/// as long, so a live manager is reached within 3 s. The first attempt is not cancelled after this
+/// time, and may still win.
 const HEAD_START: Duration = Duration::from_millis(1_200);
-/// How long a better answer is waited for once there is one that would do.
+/// How long to wait for a better result once there is a fallback.
 const GRACE: Duration = Duration::from_millis(1_500);
 
 /// How one attempt has ended.
 pub(super) enum AttemptOutcome<T> {
     Good(T),
-    /// It will do if no attempt is good.
+    /// A result that is used only if no attempt has a good one.
     Fallback(T),
     Failed(CliError),
 }
 
 /// The attempts are counted from 0.
 pub(super) struct Race<T> {
-    /// The first good attempt to end, or else the fallback that stands first.
+    /// The first good attempt to finish, or else the fallback with the lowest index.
     pub(super) winner: Option<(usize, T)>,
     pub(super) failures: BTreeMap<usize, CliError>,
 }
 
-/// Begins the first attempt at once, and all others when it has failed or has used up its head
-/// start.
+/// Starts the first attempt immediately, and all others once the first has failed or `HEAD_START`
+/// has elapsed.
 pub(super) async fn race<T: Send + 'static>(
     attempts: Vec<BoxFuture<'static, AttemptOutcome<T>>>,
 ) -> Race<T> {

@@ -1,10 +1,10 @@
 //! Connections to a daemon through `system dial-stdio` on its machine.
 //!
-//! One ssh session carries them all. If the other end is too old for that, each needs a session of
-//! its own.
+//! All connections share one ssh session. If the remote end is too old for multiplexing, each
+//! connection needs its own session.
 //!
-//! *Invariant:* however many requests wait or are repeated, one attempt to log in is under way at a
-//! time, and a failed one is followed by a pause.
+//! *Invariant:* however many requests are waiting or retried, only one login attempt runs at a
+//! time, and a failed attempt is followed by a pause.
 
 use super::login::{self, LOGIN_PAUSE, Login, Tethered, last_lines, read_tail};
 use super::multiplex::{self, Answer, LINGER, Multiplexer};
@@ -22,16 +22,17 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::io::InspectReader;
 
-/// By default sshd allows ten sessions in a login. The others are left for the scripts of
-/// `machine`.
+/// Maximum number of concurrent ssh sessions. By default sshd allows ten per login, and the rest
+/// are left for the scripts of `machine`.
 pub(super) const SESSIONS_MAX: usize = 8;
-/// If no session ends for this long, all carry streams that last. One more is opened then, even if
-/// it takes a login.
+/// Maximum wait for a free session slot. If no session ends in this time, all of them carry
+/// long-lived streams. An extra session is then opened, even if that needs a new login.
 const SESSION_WAIT_MAX: Duration = Duration::from_secs(3);
 /// The pause before the next attempt if the ssh login has worked but the relay has failed, as when
 /// the daemon is down. Requests that have waited together fail together.
 const RELAY_PAUSE: Duration = Duration::from_millis(200);
-/// What `ssh` says is shown if it then takes this long, because it may be waiting for the user.
+/// If `ssh` prints something and then stalls for this long, its output is shown, because it may be
+/// waiting for the user.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// What the clients of 0.1.0 and of Docker print if they may not open the daemon's socket. They
 /// have no distinct exit code for that.
@@ -40,7 +41,7 @@ const DENIED: &str = "permission denied while trying to connect";
 /// remote computer, and the caller adds its own.
 const ADVICE: &str = "\nIs it running?";
 
-/// The way to the daemon of one machine.
+/// Opens connections to one machine's daemon over ssh.
 pub(super) struct Relay {
     pub(super) remote: Remote,
     state: Mutex<State>,
@@ -49,7 +50,7 @@ pub(super) struct Relay {
     plain_sessions: Arc<()>,
 }
 
-/// What it takes to start a session.
+/// The settings needed to start a session.
 #[derive(Clone)]
 pub(super) struct Remote {
     pub(super) login: Login,
@@ -115,7 +116,8 @@ impl Relay {
         }
     }
 
-    /// Logs in if need be, also after the line has broken.
+    /// Opens a connection. Logs in first if necessary, including after the ssh connection has
+    /// broken.
     pub(super) async fn open(&self, slot: Slot) -> io::Result<Box<dyn Stream>> {
         let mut state = self.state.lock().await;
         if let Some(stream) = state.resume().await {
@@ -123,7 +125,7 @@ impl Relay {
         }
         let start = self.remote.clone().start(slot, Arc::downgrade(&self.plain_sessions));
         if self.is_plain() {
-            // The login stands, so sessions may start side by side.
+            // The login is established, so sessions may start concurrently.
             drop(state);
             let outcome = start.await;
             return self.state.lock().await.take_up(outcome).await;
@@ -135,7 +137,8 @@ impl Relay {
 }
 
 impl State {
-    /// What follows from earlier attempts. `None` if it takes a new one.
+    /// Returns the result that earlier attempts already determine, or `None` if a new attempt is
+    /// needed.
     async fn resume(&mut self) -> Option<io::Result<Box<dyn Stream>>> {
         if self.attempt.is_some() {
             let outcome = self.finish_attempt().await;
@@ -173,7 +176,7 @@ impl State {
 
 impl Remote {
     async fn start(self, slot: Slot, plain_sessions: Weak<()>) -> Result<Session, Failure> {
-        // A plain session that is open shows that the login stands.
+        // An open plain session proves that the login is still established.
         let is_logged_in = plain_sessions.strong_count() > 1;
         let _turn = if is_logged_in { None } else { self.login.take_turn().await };
         let (answer, stream, process) = match self.greet().await {
@@ -229,8 +232,9 @@ impl Remote {
         let mut ssh = self.login.command(&self.command);
         ssh.stdin(theirs.try_clone()?).stdout(theirs).stderr(Stdio::piped());
         let stream = BufReader::new(UnixStream::from_std(ours)?);
-        // A firewall counts a login that is cut short too, so one that can ask nothing is left to
-        // finish for the next command. Its session then ends at once, because its input is closed.
+        // A firewall's rate limit also counts aborted logins. So a non-interactive login is left to
+        // finish, for the next command to reuse. Its session then ends immediately, because its
+        // input is closed.
         let spawn = if self.login.is_unattended { Tethered::spawn_loose } else { Tethered::spawn };
         Ok((stream, spawn(ssh)?))
     }
@@ -253,14 +257,14 @@ async fn failure(mut process: Tethered, mut said: Vec<u8>) -> Failure {
     Failure::new(format!("the machine says: {}", text.trim_start_matches("shoal: ")), pause)
 }
 
-/// Keeps `ssh`, and what it `holds`, until it ends or the stream is dropped.
+/// Keeps the `ssh` process and `holds` alive until the process exits or the stream is dropped.
 fn supervise(
     stream: BufReader<UnixStream>,
     mut process: Tethered,
     holds: Option<(Slot, Arc<()>)>,
 ) -> Box<dyn Stream> {
-    // `ssh` takes a closed connection for the end of its input, and would wait for ever on a log
-    // that is silent.
+    // `ssh` treats a closed connection as EOF on its input only, and would wait forever on an idle
+    // log stream.
     let (in_use, dropped) = oneshot::channel::<()>();
     shoal_spawn::spawn(async move {
         let mut messages = process.child.stderr.take();

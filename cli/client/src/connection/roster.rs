@@ -1,8 +1,8 @@
 //! The managers that a context knows, and whether a daemon belongs to their cluster.
 //!
-//! The list is a file beside the context's own, so it goes when Docker's client removes the
-//! context. It only ever says where to try: `ssh` still has to know the host, and the daemon there
-//! still has to show the cluster's id.
+//! The list is stored in a file next to the context's own file, so it is deleted when Docker's
+//! client removes the context. It is only a list of addresses to try: `ssh` must still know the
+//! host key, and the daemon must still report the cluster's id.
 
 use super::context::{self, Context};
 use crate::destination::Destination;
@@ -14,7 +14,8 @@ use shoal_wire::docker::node::{Node, NodeRole};
 use shoal_wire::docker::system::SwarmInfo;
 use std::path::PathBuf;
 
-/// More than any cluster should have. It bounds the logins that one answer of a manager can cause.
+/// Maximum number of stored managers, which is more than any cluster should have. It limits the
+/// logins that one response from a manager can cause.
 const MANAGERS_MAX: usize = 9;
 const NAME_CHARS_MAX: usize = 64;
 const REASON_CHARS_MAX: usize = 600;
@@ -23,15 +24,17 @@ const REASON_CHARS_MAX: usize = 600;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct Roster {
-    /// The context's own address. The rest holds only for as long as the context has it.
+    /// The context's own address. The other fields are valid only while the context has this
+    /// address.
     pub(crate) host: String,
     #[serde(rename = "ClusterID")]
     pub(crate) cluster_id: String,
     /// The node that was last seen at `host`.
     #[serde(rename = "NodeID")]
     pub(crate) node_id: String,
-    /// The labels name the accounts of whoever has set the machines up. A colleague, whose context
-    /// has another user than its machine's label, logs in as that user everywhere.
+    /// Whether the context's ssh user is used for every manager. Node labels name the accounts of
+    /// the person who set up the machines. If the context's user differs from its machine's label,
+    /// it is a colleague's context, and that user logs in everywhere.
     keeps_user: bool,
     pub(crate) managers: Vec<Entry>,
 }
@@ -43,16 +46,16 @@ pub(crate) struct Entry {
     #[serde(rename = "ID")]
     pub(crate) id: String,
     pub(crate) name: String,
-    /// Its address, in the form of a context's.
+    /// The manager's address, in the format of a context's address.
     pub(crate) host: String,
 }
 
-/// What a daemon that has answered is good for.
+/// How usable a daemon that has responded is as a manager.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ManagerFitness {
     /// A manager of the cluster that reaches a leader.
     Fit,
-    /// A manager of the cluster that reaches none. It still tells what it knew last.
+    /// A manager of the cluster that can't reach a leader. It still reports its last known state.
     Leaderless,
     /// It runs no manager. The text says why.
     NoManager(String),
@@ -83,12 +86,13 @@ impl Roster {
         drop(shoal_atomic_file::replace(&file(context), &bytes, 0o600, Durability::Synced));
     }
 
-    /// For a context that is meant to lead to another cluster from now on.
+    /// Deletes the stored list, for a context that is about to point to another cluster.
     pub(crate) fn forget(context: &str) {
         drop(std::fs::remove_file(file(context)));
     }
 
-    /// The list for a context that now leads to `host`, where the manager `node_id` is.
+    /// Returns the list for a context that was changed to point to `host`, the address of the
+    /// manager `node_id`.
     pub(crate) fn moved(mut self, host: &str, node_id: &str) -> Self {
         for entry in self.managers.iter_mut().filter(|entry| entry.id == node_id) {
             entry.host = host.to_owned();
@@ -101,8 +105,8 @@ impl Roster {
         self.managers.iter().filter(|entry| entry.host != self.host)
     }
 
-    /// The addresses to try, the best first. That is the context's own for as long as it has a
-    /// manager.
+    /// Returns the addresses to try, best first. The context's own address comes first for as long
+    /// as a manager runs there.
     pub(crate) fn hosts(&self) -> Vec<String> {
         let mut hosts: Vec<_> = self.others().map(|entry| entry.host.clone()).collect();
         let has_manager = hosts.len() < self.managers.len();
@@ -110,7 +114,7 @@ impl Roster {
         hosts
     }
 
-    /// How messages call the machine at an address.
+    /// Returns the name that messages use for the machine at `host`.
     pub(crate) fn name_of(&self, host: &str) -> String {
         match self.managers.iter().find(|entry| entry.host == host && !entry.name.is_empty()) {
             Some(entry) => format!("`{}` ({host})", entry.name),
@@ -120,8 +124,8 @@ impl Roster {
 
     pub(crate) fn evaluate(&self, info: &SwarmInfo) -> ManagerFitness {
         let is_new = self.cluster_id.is_empty();
-        // Without a leader a manager does not name its cluster, but no other cluster has a node of
-        // that id.
+        // A manager without a leader does not report its cluster id. But node ids are unique across
+        // clusters, so a known node id identifies the cluster.
         let is_known =
             info.node_id == self.node_id || self.managers.iter().any(|one| one.id == info.node_id);
         match &info.cluster {
@@ -142,8 +146,8 @@ impl Roster {
         }
     }
 
-    /// Takes the managers from the addresses of an access port. The context's own stays first,
-    /// since the user may know a better way than the cluster does.
+    /// Updates the manager list from an access port's addresses. The context's own address stays
+    /// first, since the user may know a better route than the cluster does.
     pub(crate) fn note_addresses(&mut self, addresses: &[String]) {
         let links = addresses.iter().filter_map(|address| Link::parse(address));
         let hosts = links.map(|link| format!("tcp://{}", link.authority));
@@ -152,7 +156,7 @@ impl Roster {
         self.managers = std::iter::once(self.host.clone()).chain(others).map(entry).collect();
     }
 
-    /// Takes the managers from a list of nodes that has them all.
+    /// Updates the manager list from a node list that includes all managers.
     pub(crate) fn note_nodes(&mut self, nodes: &[Node]) {
         let Some((own, socket)) = split(&self.host) else { return };
         let own_node = nodes.iter().find(|node| node.id == self.node_id);

@@ -4,11 +4,11 @@ use std::error::Error;
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A connection to a daemon. A shutdown ends only the writing.
+/// A connection to a daemon. A shutdown closes only the write half.
 pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-/// Why a stream that was opened without waiting leads nowhere. Nothing that was written to it has
+/// Why an optimistically opened stream failed to connect. Nothing that was written to it has
 /// reached a daemon.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]

@@ -23,13 +23,13 @@ pub(crate) struct TlsFiles {
     pub(crate) ca: Option<PathBuf>,
     pub(crate) cert: Option<PathBuf>,
     pub(crate) key: Option<PathBuf>,
-    /// The daemon must prove its name.
+    /// Whether the daemon's certificate is verified for its host name.
     pub(crate) verify: bool,
 }
 
 impl TlsFiles {
     pub(crate) fn in_dir(dir: &Path, verify: bool) -> Self {
-        // A file that we may not see is not absent: that would turn TLS off.
+        // Treat an inaccessible file as present, because treating it as absent would turn TLS off.
         let is_there = |path: &PathBuf| path.try_exists().unwrap_or(true);
         let [ca, cert, key] = FILES.map(|name| Some(dir.join(name)).filter(is_there));
         Self { ca, cert, key, verify }
@@ -79,7 +79,7 @@ impl TlsFiles {
     }
 }
 
-/// The beginning of a configuration, and the signatures that its verifier can check.
+/// Returns a TLS config builder, and the signature algorithms that its verifier supports.
 pub(super) fn builder() -> (ConfigBuilder<ClientConfig, WantsVerifier>, WebPkiSupportedAlgorithms) {
     #[expect(
         deprecated,

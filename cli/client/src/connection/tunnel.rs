@@ -8,13 +8,15 @@ use tokio_util::io::{ReaderStream, StreamReader};
 
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// A read fails where the way has broken: that must not look like the end of a program's output.
+/// If the tunnel breaks, reads fail with an error, so that this can't be mistaken for the end of a
+/// program's output.
 pub(crate) fn through(carrier: Box<dyn Stream>) -> Box<dyn Stream> {
     let (ours, mut theirs) = tokio::io::duplex(BUFFER_BYTES);
     let (failure, mut failed) = oneshot::channel();
     shoal_spawn::spawn(async move {
         let relayed = shoal_transport::tunnel::relay(&mut theirs, Box::new(carrier)).await;
-        // A program may end without reading all of its input. Its output is whole then.
+        // A program may exit without reading all of its input. Its output is still complete in that
+        // case.
         if relayed.is_err_and(|err| err.kind() != io::ErrorKind::BrokenPipe) {
             // Send before `theirs` is dropped, which ends the reading. The receiver may be gone.
             drop(failure.send(io::Error::other("the connection to the task was lost")));

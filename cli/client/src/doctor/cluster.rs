@@ -11,7 +11,7 @@ use shoal_wire::docker::swarm::Swarm;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The end of the root certificate is announced this long before.
+/// How long before the root certificate expires `doctor` starts to report that.
 const ROOT_NOTICE: Duration = Duration::from_secs(90 * 24 * 3_600);
 
 fn name(node: &Node) -> &str {
@@ -100,8 +100,8 @@ pub(super) fn versions(nodes: &[Node]) -> Finding {
     )
 }
 
-/// Advises a cluster from 0.1.0 to close the cloud's metadata service, until its operator has
-/// chosen.
+/// Advises a cluster that was created by 0.1.0 to block the cloud metadata service, until its
+/// operator has made an explicit choice.
 pub(super) fn cloud_metadata(cluster: &Swarm) -> Finding {
     let mut spec = cluster.spec.clone();
     if let Err(err) = spec.labels_to_settings() {

@@ -32,7 +32,8 @@ fn text(error: &CliError) -> String {
     }
 }
 
-/// Why the daemon gave no `info`. `machine` is `None` if it is on another machine.
+/// Explains why the daemon did not return its `info`. `machine` is `None` if the daemon is on
+/// another machine.
 pub(super) fn silent(error: &CliError, machine: Option<&Examination>) -> Finding {
     match (error, machine) {
         (CliError::Connect { socket, .. }, Some(Examination { has_run: false, .. }))
@@ -40,7 +41,7 @@ pub(super) fn silent(error: &CliError, machine: Option<&Examination>) -> Finding
         {
             Check::Daemon.skipped("Shoal has not run here yet; `shoal install` sets it up")
         }
-        // The client alone has no daemon beside it that could be restarted.
+        // The client-only binary has no local daemon that could be restarted.
         (CliError::Connect { socket, .. }, None) if socket.starts_with("unix://") => {
             Check::Daemon.error(text(error), advice(socket))
         }

@@ -1,6 +1,6 @@
 //! `shoal doctor`: checks a machine, its daemon and its cluster, and says how to fix what it finds.
 //!
-//! It changes nothing. A check that can't look is reported as skipped, never as passed or as a
+//! It changes nothing. A check that can't run is reported as skipped, never as passed or as a
 //! problem. `bug_report` writes the findings, and the state of the cluster, to a file.
 
 mod bug_report;
@@ -26,7 +26,7 @@ use std::time::SystemTime;
 /// Exit code if a finding is an error.
 const EXIT_ERRORS: u8 = 1;
 
-/// `examine` is `None` in the client alone, whose machine runs no daemon.
+/// `examine` is `None` in the client-only binary, whose machine runs no daemon.
 pub(crate) async fn run(
     flags: &GlobalFlags,
     args: DoctorArgs,

@@ -67,8 +67,8 @@ fn of_node(node: &NodeCheck) -> Vec<Finding> {
     taken.chain(closed).chain(late).collect()
 }
 
-/// Groups the bad pairs by the node that is in most of them, so that one closed port gives one
-/// finding.
+/// Groups the failing node pairs by the node that appears in most of them, so that one closed port
+/// produces one finding.
 fn culprits<'a>(
     nodes: &[&'a NodeCheck],
     is_bad: impl Fn(&Peer) -> bool,

@@ -19,8 +19,8 @@ pub struct Finding {
     pub check: Check,
     pub status: Status,
     pub message: String,
-    /// What to do about a warning or an error. `None` if the message is the daemon's, which says
-    /// that itself.
+    /// What to do about a warning or an error. `None` if the message comes from the daemon, and so
+    /// already includes the fix.
     pub fix: Option<String>,
 }
 
@@ -73,8 +73,8 @@ pub struct Examination {
     pub has_run: bool,
 }
 
-/// Examines this machine. The argument is the data root of a running daemon, which may have it from
-/// a flag.
+/// Examines this machine. The argument is the running daemon's data root, which may have been set
+/// by a flag.
 pub type Examine = fn(Option<&Path>) -> Examination;
 
 impl Report {
@@ -105,7 +105,7 @@ impl Check {
         self.finding(Status::Ok, message)
     }
 
-    /// The check could not look.
+    /// Returns a finding for a check that could not run.
     pub fn skipped(self, reason: impl Into<String>) -> Finding {
         self.finding(Status::Skipped, reason)
     }
@@ -125,7 +125,7 @@ impl Check {
         Finding { check: self, status, message: message.into(), fix: None }
     }
 
-    /// The `problems`, or else one finding that says what is well.
+    /// Returns `problems`, or if there are none, one OK finding with the message `well`.
     pub fn ok_unless(self, problems: Vec<Finding>, well: impl Into<String>) -> Vec<Finding> {
         if problems.is_empty() { vec![self.ok(well)] } else { problems }
     }

@@ -38,7 +38,7 @@ const READY_MAX: Duration = Duration::from_secs(120);
 /// The longest wait for the mesh to connect. WireGuard repeats a handshake every 5 s, and a node
 /// turns to a relay after 12 s.
 const MESH_MAX: Duration = Duration::from_secs(15);
-/// Marks the labels that this command sets for its check.
+/// The value that marks the temporary node labels which this command sets for its mesh check.
 const LABEL_VALUE: &str = "machine-add";
 
 pub(super) async fn add(flags: &GlobalFlags, args: &AddArgs) -> Result<()> {
@@ -87,7 +87,7 @@ pub(super) async fn add(flags: &GlobalFlags, args: &AddArgs) -> Result<()> {
     Ok(())
 }
 
-/// Passes on which DNS records the leader wants changed.
+/// Prints the DNS record changes that the leader recommends.
 async fn advise_on_records(cluster: &Cluster) -> Result<()> {
     let records = cluster.retry(async || cluster.client.v1(&RECORDS, &[]).send().await).await?;
     records.warnings.iter().for_each(|text| say("WARNING", text));
@@ -104,7 +104,8 @@ pub(super) async fn add_one(
     binaries: &Binaries,
 ) -> Result<Node> {
     let owes_leave = machine.owes_leave().await?;
-    // A member keeps its binary: changing that is the job of `machine upgrade`, with its checks.
+    // A machine that is already a member keeps its binary. Replacing it is left to
+    // `machine upgrade`, which has its own checks.
     if owes_leave || !(machine.facts.is_daemon_running && member(cluster, machine).await?.is_some())
     {
         machine.install(binaries).await?;
@@ -177,7 +178,8 @@ async fn join(
     role: Role,
     addresses: &AddressFlags,
 ) -> Result<()> {
-    // All attempts share one token, or a machine could collect tokens by pretending to fail.
+    // All attempts share one join token. Otherwise a machine could collect tokens by pretending to
+    // fail.
     let role = if role == Role::Manager { v1::Role::Manager } else { v1::Role::Worker };
     let query = CreateTokenQuery { role };
     let create = async || cluster.client.v1(&CREATE_TOKEN, &[]).query(&query).send().await;
@@ -223,8 +225,8 @@ async fn join_at(
     within(JOIN_MAX, joined).await
 }
 
-/// Has the new nodes shake hands with all others, which they would otherwise do only once they
-/// share a network.
+/// Makes the new nodes do a WireGuard handshake with all other nodes. They would otherwise do that
+/// only once they share a network.
 pub(super) async fn check_mesh(cluster: &Cluster, added: &[Node]) -> Result<()> {
     say("mesh", "checking the paths between the nodes");
     for node in added {

@@ -20,7 +20,7 @@ const ARCHITECTURES: [Architecture; 2] = [
 struct Architecture {
     /// As `uname -m` prints it.
     kernel_name: &'static str,
-    /// As the files of a release have it.
+    /// The architecture's name in release file names.
     release_name: &'static str,
     elf_machine: u16,
 }
@@ -32,11 +32,12 @@ pub(super) struct Binary {
     architecture: Architecture,
 }
 
-/// The server binaries to install: those that the user has named, or else those of the client's own
-/// version. They are never mixed, so that all machines get one version.
+/// The server binaries to install: the ones that the user has named, or else the ones of the
+/// client's own version. The two sources are never mixed, so that all machines get the same
+/// version.
 pub(super) struct Binaries {
     named: Vec<Binary>,
-    /// Each is looked for when the first machine needs it.
+    /// Each binary is looked up when the first machine needs it.
     own_version: [(Architecture, OnceCell<Binary>); 2],
 }
 
@@ -83,8 +84,8 @@ impl Binary {
     }
 }
 
-/// The server's binary of the client's own version: the running one, the one beside it, or the
-/// release's.
+/// Finds the server binary of the client's own version: the running binary, a file next to it, or a
+/// download of the release.
 async fn find(architecture: Architecture) -> Result<Binary> {
     let Architecture { kernel_name, release_name, .. } = architecture;
     if has_server() && kernel_name == std::env::consts::ARCH {

@@ -39,8 +39,8 @@ pub(super) enum Found {
 }
 
 impl Cluster {
-    /// The command stays with the manager that answers first, because it has to know when it
-    /// restarts that one.
+    /// The command stays with the first manager that responds, because it must know when it is
+    /// restarting the manager that it talks to.
     pub(super) async fn open(flags: &GlobalFlags) -> Result<Self> {
         let client = Client::new(flags)?.of_cluster().of_one_manager().await?;
         let destination =
@@ -86,7 +86,7 @@ impl Cluster {
         wait::retry(&self.client, async || within(LOOK_MAX, request()).await).await
     }
 
-    /// The context learns of new managers from each such list.
+    /// Lists the nodes. Each call also updates the context's list of managers.
     pub(super) async fn nodes(&self) -> Result<Vec<Node>> {
         let nodes: Vec<Node> =
             self.retry(async || self.client.get(&["nodes"]).json().await).await?;
@@ -139,7 +139,8 @@ impl Cluster {
         self.change(id, add).await
     }
 
-    /// Removes a label wherever it has this value. With another value it is the user's own.
+    /// Removes a label from every node where it has this value. A label with another value was set
+    /// by the user, and is kept.
     pub(super) async fn remove_label(&self, key: &str, value: &str) -> Result<()> {
         for node in self.nodes().await? {
             if node.spec.labels.get(key).is_some_and(|found| found == value) {
@@ -149,8 +150,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Notes where a node's machine is. The id is that machine's claim, so it never replaces a
-    /// label.
+    /// Records a node's ssh destination in its label. The machine reports the id itself and could
+    /// lie, so an existing label is never replaced.
     pub(super) async fn remember(&self, id: &str, destination: &Destination) -> Result<()> {
         self.add_label(id, SSH_LABEL, &destination.to_string()).await
     }
@@ -163,9 +164,9 @@ impl Cluster {
         })
     }
 
-    /// Logs in to a node's machine, and makes sure that it is that node. Whoever may change the
-    /// node's label chooses the address, and the user's key may open machines that have nothing to
-    /// do with this cluster.
+    /// Logs in to a node's machine, and verifies that it really is that node. The check is needed
+    /// because anyone who can change the node's label controls the address, and the user's key may
+    /// also work on machines outside this cluster.
     pub(super) async fn machine(&self, node: &Node) -> Result<Machine> {
         match self.look_for(node).await? {
             Found::Node(machine) => Ok(*machine),
@@ -196,7 +197,8 @@ impl Cluster {
         }
     }
 
-    /// What a manager needs after a restart if the cluster has autolock. Workers never get it.
+    /// Returns the unlock key, which a manager needs after a restart if the cluster has autolock.
+    /// It is never sent to workers.
     pub(super) async fn unlock_key(&self, node: &Node) -> Result<Option<UnlockKey>> {
         if node.manager_status.is_none() {
             return Ok(None);

@@ -1,4 +1,4 @@
-//! Lets Docker's client reach a manager over ssh, for those who ask for it with `docker --context`.
+//! Lets Docker's client reach a manager over ssh, for users who opt in with `docker --context`.
 
 use super::progress::describe;
 use super::remote::Machine;
@@ -14,8 +14,8 @@ pub(super) enum Answerer {
     Docker,
 }
 
-/// Gives a machine without `docker` the stand-in. The cluster works without it, so a failure is
-/// only a warning.
+/// Installs the stand-in script on a machine that has no `docker`. The cluster works without the
+/// script, so a failure is only a warning.
 pub(super) async fn provide(machine: &Machine) -> Option<Answerer> {
     let warn = |error: &CliError| machine.say(&format!("WARNING: {}", describe(error)));
     try_provide(machine).await.inspect_err(warn).ok()
@@ -35,8 +35,8 @@ async fn try_provide(machine: &Machine) -> Result<Answerer> {
     Ok(if said.trim() == "stand-in" { Answerer::StandIn } else { Answerer::Docker })
 }
 
-/// Tells the user where `docker` goes now, and how it reaches the daemon at `url`, which `context`
-/// names.
+/// Tells the user which daemon `docker` currently uses, and how to make it use the daemon at `url`,
+/// which `context` names.
 pub(super) fn offer(context: &str, url: &str, answerer: Option<Answerer>) -> String {
     if choice::dockers() == context {
         return "This is also the current context of `docker`, whose commands are not meant for a \

@@ -1,4 +1,5 @@
-//! Whether the cluster can spare a node, and whether it has recovered from that node's absence.
+//! Checks whether the cluster can tolerate a node's absence, and whether it has recovered from that
+//! absence.
 
 use super::cluster::{Cluster, is_reachable_manager, name};
 use super::progress::{say, wait_for};
@@ -28,7 +29,7 @@ impl Baseline {
         Ok(Self(known))
     }
 
-    /// Waits until the node `id` is well, and nothing else is worse than before.
+    /// Waits until the node `id` is healthy, and nothing else is worse than the baseline.
     pub(super) async fn wait(&self, cluster: &Cluster, id: &str, limit: Duration) -> Result<()> {
         wait_for("the cluster to recover", limit, async || {
             let nodes: Vec<Node> = cluster.client.get(&["nodes"]).json().await?;
@@ -69,8 +70,8 @@ fn lack_of_replicas(service: &str) -> String {
     format!("service `{service}` lacks replicas")
 }
 
-/// Each problem has the same text for as long as it lasts. Its size is the number of missing
-/// replicas, or else 1.
+/// Returns the cluster's problems, each with its size: the number of missing replicas, or else 1. A
+/// problem's text stays the same for as long as it lasts.
 async fn problems(cluster: &Cluster, nodes: &[Node]) -> Result<BTreeMap<String, u64>> {
     let client = &cluster.client;
     let mut found: BTreeSet<String> = nodes.iter().filter_map(absence).collect();
@@ -98,7 +99,7 @@ async fn problems(cluster: &Cluster, nodes: &[Node]) -> Result<BTreeMap<String, 
     Ok(found)
 }
 
-/// Why a node does not play its part.
+/// Returns why a node is not working as it should, if that is the case.
 pub(super) fn absence(node: &Node) -> Option<String> {
     if node.status.state != NodeState::Ready {
         return Some(format!("node `{}` is not ready", name(node)));
@@ -119,12 +120,13 @@ fn broken_paths(check: &MeshCheck) -> Vec<String> {
     found
 }
 
-/// What the node's absence would cost, by the leader's forecast.
+/// Returns the leader's forecast of the impact of losing the node.
 pub(super) async fn what_if(cluster: &Cluster, node: &Node) -> Result<NodeLoss> {
     cluster.retry(async || cluster.client.v1(&WHAT_IF, &[&node.id]).send().await).await
 }
 
-/// Why the cluster has no quorum while `node` is away, by the leader's count. `None`: it keeps it.
+/// Returns why the cluster would have no quorum while `node` is away, according to the leader.
+/// `None` if it keeps its quorum.
 pub(super) async fn quorum_loss(cluster: &Cluster, node: &Node) -> Result<Option<String>> {
     let node = cluster.node(&node.id).await?;
     // Only the absence of a reachable manager can cost the quorum, because no other node

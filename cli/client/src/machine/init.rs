@@ -50,8 +50,8 @@ pub(super) async fn init(args: MachineInitArgs) -> Result<()> {
 struct Plan<'a> {
     destination: &'a Destination,
     context: &'a str,
-    /// Whether the context exists already. It is saved before the cluster is founded, so this tells
-    /// a cluster that an earlier run has founded from somebody else's.
+    /// Whether the context already exists. The context is saved before the cluster is created, so
+    /// this distinguishes a cluster created by an earlier run from somebody else's cluster.
     is_saved: bool,
     request: InitRequest,
     binaries: Binaries,
@@ -70,8 +70,8 @@ impl Plan<'_> {
                 let endpoint = Endpoint::plain(self.destination.url());
                 Context::new(self.context, &endpoint)?.save_as(self.context)?;
             }
-            // The machine may have been set up anew, and the context still knows the cluster that
-            // was there.
+            // The machine may have been reinstalled, while the context still lists the managers of
+            // its previous cluster.
             Roster::forget(self.context);
             machine.say("creating the cluster");
             within(FOUND_MAX, client.post(&["swarm", "init"]).body(&self.request).send()).await?;
@@ -85,16 +85,16 @@ impl Plan<'_> {
             Ok(())
         };
         within(FOUND_MAX, finish).await?;
-        // Version 0.1.0 made it Docker's current context. A `docker compose up` must not begin to
-        // arrive there.
+        // Version 0.1.0 made this context Docker's current context. Skip the stand-in then, so that
+        // a `docker compose up` does not suddenly start to reach this cluster.
         if choice::dockers() == self.context {
             return Ok(None);
         }
         Ok(docker::provide(&machine).await)
     }
 
-    /// A context that knows managers on other machines leads to a cluster that may outlive this
-    /// one.
+    /// Fails if the context knows managers on other machines, because its cluster may still exist
+    /// without this machine.
     fn check_context_is_spare(&self) -> Result<()> {
         let Self { destination, context, .. } = self;
         let roster = Roster::load(context, &destination.url());

@@ -1,9 +1,9 @@
 //! `shoal machine …`: sets up and maintains the machines of a cluster through the system's `ssh`.
 //!
-//! The commands keep no state of their own. Each looks at the machine and the cluster first, and
-//! does what is missing, so the same command finishes the job after any failure. All that a machine
-//! says is bounded, and is cleaned before it is printed. Nothing that it says becomes part of a
-//! command.
+//! The commands keep no state of their own. Each first inspects the machine and the cluster, and
+//! does only what is missing, so rerunning it finishes the job after any failure. All output from a
+//! machine is limited in size, and is sanitized before it is printed. None of that output becomes
+//! part of a command.
 
 mod add;
 mod binary;

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 const LINE_CHARS_MAX: usize = 600;
 const LINES_MAX: usize = 30;
 const POLL_PERIOD: Duration = Duration::from_millis(250);
-/// Longest time for one look at a condition.
+/// Timeout for one check of a condition.
 pub(super) const LOOK_MAX: Duration = Duration::from_secs(40);
 
 /// Prints what is happening to a machine.
@@ -17,14 +17,14 @@ pub(super) fn say(machine: &str, text: &str) {
     eprintln!("{}", cleaned(&format!("{machine}: {text}")));
 }
 
-/// Names the machine in an error, which may quote it.
+/// Adds the machine's name to an error. The error may contain output from that machine.
 pub(super) fn failure(machine: &str, error: &CliError) -> CliError {
     CliError::Refused(cleaned(&format!("{machine}: {}", describe(error))))
 }
 
 pub(super) fn describe(error: &CliError) -> String {
     match error {
-        // That is how an ssh connection that breaks shows up in HTTP.
+        // A broken ssh connection shows up as an HTTP protocol error.
         CliError::Protocol(cause) => format!(
             "got no complete answer from the daemon ({cause}): check the connection and the \
              daemon, and run the command again"
@@ -33,8 +33,8 @@ pub(super) fn describe(error: &CliError) -> String {
     }
 }
 
-/// A bounded text that a terminal only displays. Further lines are indented, so that none can pass
-/// for the report on another machine.
+/// Truncates and sanitizes a text, so that it can't control the terminal. Continuation lines are
+/// indented, so that none can be mistaken for a report about another machine.
 fn cleaned(text: &str) -> String {
     let lines = text.lines().map(|line| printable(line, LINE_CHARS_MAX));
     lines.filter(|line| !line.is_empty()).take(LINES_MAX).collect::<Vec<_>>().join("\n  ")

@@ -1,8 +1,8 @@
 //! `shoal machine reboot`
 //!
-//! The daemon itself hands over its tasks and its leadership when its machine shuts down, so
-//! nothing is drained here. An ingress node leaves the set of nodes in service first, while the
-//! whole machine still works.
+//! Nothing is drained here, because the daemon itself hands over its tasks and its leadership when
+//! its machine shuts down. An ingress node is taken out of service first, while the whole machine
+//! still works.
 
 use super::cluster::{Cluster, name};
 use super::health::{Baseline, quorum_loss, what_if};
@@ -65,8 +65,9 @@ async fn plan(cluster: &Cluster, nodes: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// Each reboot moves tasks, so the leader is asked at each node's turn. A node that is down has no
-/// forecast, and may need its reboot all the more.
+/// Prints what will be unavailable during the node's reboot. Each reboot moves tasks, so the
+/// leader's forecast is requested anew for each node. A node that is down has no forecast, but may
+/// need its reboot all the more.
 async fn announce_absences(cluster: &Cluster, node: &Node) {
     let lines = match what_if(cluster, node).await {
         Ok(loss) => node_loss::during_reboot(&loss),
@@ -91,10 +92,10 @@ async fn check_quorum(cluster: &Cluster, node: &Node, force: bool) -> Result<()>
     }
 }
 
-/// Waits until the replica groups can spare the node's members.
+/// Waits until the replica groups can tolerate losing their members on this node.
 async fn await_replica_groups(cluster: &Cluster, node: &Node, force: bool) -> Result<()> {
     const OVERRIDE: &str = "use --force to reboot it anyway";
-    // The members on a node that is down are missing already.
+    // Skip the wait for a node that is down, because its members are already missing.
     if force || cluster.node(&node.id).await?.status.state != NodeState::Ready {
         return Ok(());
     }
@@ -127,10 +128,11 @@ async fn reboot_one(
     let key = cluster.unlock_key(node).await?;
     let had_failed = cluster.has_failed_proxy(node).await;
     cluster.leave_ingress(node).await?;
-    // Read the boot id again now. The machine may have rebooted since the login, and that must not
-    // be taken for the reboot that is ordered here.
+    // Read the boot id again. The machine may have rebooted since the login, and that must not be
+    // mistaken for the reboot that is requested here.
     let old_boot = machine.run("read its boot id", "cat /proc/sys/kernel/random/boot_id").await?;
-    // Leaving the ingress can take minutes, in which another member may have failed.
+    // Check again: leaving the ingress can take minutes, during which another member may have
+    // failed.
     await_replica_groups(cluster, node, force).await?;
     check_quorum(cluster, node, force).await?;
     machine.say(&format!("rebooting {}", machine.destination()));

@@ -1,8 +1,8 @@
 //! Downloads a server's binary from the release that this client belongs to, and checks it.
 //!
-//! The release's key signs `SHA256SUMS`, which names each archive with its version and
-//! architecture. So neither an older release nor another archive can pass for the one that was
-//! asked for. The cache is trusted no more than the network: its files are checked each time.
+//! The release key signs `SHA256SUMS`, which lists each archive with its version and architecture.
+//! So neither an older release nor another archive can be substituted for the requested one. The
+//! cache is trusted no more than the network: its files are verified on every use.
 //!
 //! The key and the address are part of the program. No variable, flag or file changes them, or
 //! turns the check off.
@@ -25,10 +25,10 @@ const TEXT_BYTES_MAX: u64 = 64 << 10;
 const ARCHIVE_BYTES_MAX: u64 = 256 << 20;
 const ORIGIN_BYTES: usize = 512;
 
-/// A heading, the public key and the address of the release's files, a line each, and then zeros.
+/// Three lines, padded with zeros: a heading, the public key, and the URL of the release's files.
 ///
-/// The size is fixed so that a test can write its own key into a copy of the program. That opens no
-/// way around the check, because whoever can change the program has no need for one.
+/// The size is fixed so that a test can patch its own key into a copy of the program. This does not
+/// weaken the check, because anyone who can modify the program could remove the check anyway.
 static ORIGIN: [u8; ORIGIN_BYTES] = padded_lines([
     Some("The origin of Shoal's release:"),
     option_env!("SHOAL_RELEASE_KEY"),
@@ -74,7 +74,8 @@ enum Flaw {
 impl Release {
     /// `None` in a program that was built without a key.
     pub(super) fn own() -> Result<Option<Self>> {
-        // Without `black_box`, the compiler could read the text while it compiles.
+        // Without `black_box`, the compiler could constant-fold the text, so that patching it would
+        // have no effect.
         let origin = String::from_utf8_lossy(std::hint::black_box(&ORIGIN));
         let mut lines = origin.lines().skip(1);
         let Some(key) = lines.next().filter(|key| !key.is_empty()) else { return Ok(None) };
@@ -96,7 +97,7 @@ impl Release {
         unpack(&archive, name).map_err(CliError::io(format!("unpack `{file}`")))
     }
 
-    /// `None` if a file is missing or does not pass.
+    /// Returns `None` if a file is missing or fails verification.
     fn cached(&self, dir: &Path, file: &str) -> Option<Vec<u8>> {
         let read = |name: &str| std::fs::read(dir.join(name)).ok();
         let digest = self.signed_digest(&read(CHECKSUMS)?, &read(SIGNATURE)?, file).ok()?;

@@ -1,4 +1,4 @@
-//! A machine on which we are root: what it is, its installation, and its daemon.
+//! A machine on which we have root access: its properties, its Shoal installation, and its daemon.
 
 use super::binary::{Binaries, Binary};
 use super::progress::{say, wait_for};
@@ -26,25 +26,26 @@ const ACTIVE: &str = "active";
 const PENDING: &str = "pending";
 pub(super) const LOCKED: &str = "locked";
 
-/// The client for the machine's own daemon, whatever context root has chosen there.
+/// The command that talks to the machine's own daemon, regardless of root's current context there.
 pub(super) const SHOAL: &str = "$shoal --host unix:///run/shoal/shoal.sock";
 /// Prints the process id of the daemon, or 0.
 pub(super) const DAEMON_PID: &str = "systemctl show --value --property MainPID shoal.service";
-/// A file with the id of the node that `machine rm` is taking off the machine. It outlasts the
-/// node's certificate.
+/// A file with the id of the node that `machine rm` is removing from the machine. It remains after
+/// the node's certificate is deleted.
 pub(super) const LEAVING_FILE: &str = "$shoal.leaving";
-/// A file with the id of a node that `machine rm` has removed while its daemon did not run. It
-/// stays for as long as that node's data does.
+/// A file with the id of a node that `machine rm` removed while its daemon was not running. The
+/// file remains for as long as that node's data does.
 pub(super) const REMOVED_FILE: &str = "/etc/shoal/removed-node";
-/// Prints the node's certificate, which is public, and which autolock does not seal.
+/// A script that prints the node's certificate. The certificate is public, and autolock does not
+/// encrypt it.
 const READ_CERTIFICATE: &str = r#"root=$(sed -n 's/.*"data-root" *: *"\([^"]*\)".*/\1/p' /etc/shoal/daemon.json 2>/dev/null); cat "${root:-/var/lib/shoal}/certs/node.crt" 2>/dev/null; true"#;
-/// Longest time for a daemon to return to its cluster, or to end a join.
+/// Timeout for a daemon to reconnect to its cluster, or to finish a join.
 const SETTLE_MAX: Duration = Duration::from_secs(90);
 
 pub(super) struct Machine {
     /// For messages.
     pub(super) name: String,
-    /// At the time of the login.
+    /// The machine's properties at the time of the login.
     pub(super) facts: Facts,
     ssh: Ssh,
     /// Kept, so that all requests share one session.
@@ -58,7 +59,8 @@ pub(super) struct Facts {
     /// A package manager owns Shoal's files.
     pub(super) is_packaged: bool,
     pub(super) is_daemon_running: bool,
-    /// An upgrade has replaced the binary, and has neither passed its checks nor been undone.
+    /// Whether an upgrade has replaced the binary, and has neither passed its checks nor been
+    /// rolled back.
     pub(super) has_previous: bool,
     has_systemd: bool,
 }
@@ -119,14 +121,15 @@ impl Machine {
         Ok(if self.ssh.is_root { command } else { format!("sudo -n {command}") })
     }
 
-    /// The machine's daemon. Requests travel inside the connection, so a token or a key is in no
-    /// command line.
+    /// Returns a client for the machine's daemon. Requests are sent inside the ssh connection, so
+    /// tokens and keys never appear on a command line.
     pub(super) fn client(&self) -> Result<Client> {
         let relay = self.as_root(&format!("exec {SHOAL} system dial-stdio"))?;
         Ok(self.client.get_or_init(|| Client::untrusted(self.ssh.dialer(&relay))).clone())
     }
 
-    /// The daemon's place in a cluster, once it has ended a start or a join that is under way.
+    /// Returns the daemon's cluster membership, after waiting for any start or join in progress to
+    /// finish.
     pub(super) async fn membership(&self) -> Result<SwarmInfo> {
         let client = self.client()?;
         wait_for("its daemon", SETTLE_MAX, async || {
@@ -139,16 +142,16 @@ impl Machine {
         .await
     }
 
-    /// The node that this machine is. Nothing on the machine is changed.
+    /// Returns the id of the node that runs on this machine. Changes nothing on the machine.
     ///
-    /// A host name is no evidence, because a node chooses its own.
+    /// The host name can't identify the node, because a node chooses its own host name.
     pub(super) async fn node_id(&self) -> Result<Option<NodeId>> {
         if self.facts.is_daemon_running
             && let Ok(id) = self.membership().await?.node_id.parse()
         {
             return Ok(Some(id));
         }
-        // A daemon that is stopped or locked can't name its node.
+        // A stopped or locked daemon can't report its node id, so read it from the certificate.
         let pem = self.run("read the node's certificate", READ_CERTIFICATE).await?;
         if let Ok(der) = CertificateDer::from_pem_slice(pem.as_bytes()) {
             return Ok(PeerIdentity::from_certificate(&der).ok().map(|peer| peer.node_id));
@@ -157,7 +160,8 @@ impl Machine {
         Ok(self.run("look for an unfinished removal", &script).await?.trim().parse().ok())
     }
 
-    /// Whether the machine still is the node that `machine rm` has removed from it.
+    /// Whether the machine still has the identity of a node that `machine rm` has removed, and so
+    /// has yet to leave the cluster.
     pub(super) async fn owes_leave(&self) -> Result<bool> {
         let script = format!("cat {REMOVED_FILE} 2>/dev/null; true");
         let noted = self.run("look for an earlier removal", &script).await?;
@@ -167,7 +171,7 @@ impl Machine {
         }
     }
 
-    /// Has the daemon forget its cluster, which must not count it as a manager any more.
+    /// Makes the daemon leave its cluster. The cluster must no longer count it as a manager.
     pub(super) async fn leave(&self) -> Result<()> {
         let client = self.client()?;
         // Without `force`, a former manager would first need its new certificate.
@@ -201,7 +205,7 @@ impl Machine {
 
     /// Installs Shoal or completes its installation, and returns when the daemon runs.
     pub(super) async fn install(&self, binaries: &Binaries) -> Result<()> {
-        // The user of a context has no sudo, and so needs the group.
+        // A context's user connects without sudo, and so must be in the `shoal` group.
         let user = if self.ssh.is_root { "" } else { " --user \"$SUDO_USER\"" };
         let mut script = format!("$shoal install{user}");
         let mut has_closed_ports = false;
@@ -233,8 +237,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Names the ports that are still closed. The installation opens them in the firewalls that it
-    /// knows.
+    /// Warns about the ports that are still closed. The installation opens them only in the
+    /// firewalls that it supports.
     async fn warn_of_closed_ports(&self) {
         let output = self.try_run("$shoal doctor --machine --format json", &[]).await.ok();
         let report = output.and_then(|output| serde_json::from_str::<Report>(&output.stdout).ok());
@@ -253,7 +257,7 @@ impl Machine {
             return;
         }
         self.say(&format!("installing {package}, which {purpose} need"));
-        // NEEDRESTART_SUSPEND keeps Ubuntu from restarting services, and so this daemon.
+        // NEEDRESTART_SUSPEND stops Ubuntu from restarting services, including this daemon.
         let script = format!(
             "export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1; \
              get() {{ apt-get install -qy --no-install-recommends --no-remove -o DPkg::Lock::Timeout=60 {package}; }}; \
@@ -276,12 +280,12 @@ impl Machine {
         Ok(self.run("read the installed binary", &script).await?.starts_with(&binary.digest))
     }
 
-    /// Puts `binary` at `$shoal.new`, has it check the machine, and returns its warnings. A failure
-    /// leaves no file behind.
+    /// Uploads `binary` to `$shoal.new`, runs it to check the machine, and returns its warnings. A
+    /// failure leaves no file behind.
     pub(super) async fn stage(&self, binary: &Binary) -> Result<Vec<Finding>> {
         let size = binary.bytes.len();
         self.say(&format!("sending the binary ({} MB)", size.div_ceil(1_000_000)));
-        // A connection that breaks looks like the end of the input, so the size is compared.
+        // A broken connection looks like EOF, so verify the uploaded size.
         let script = format!(
             "umask 022; mkdir -p ${{shoal%/*}}; rm -f $shoal.new*; part=$shoal.new.$$; \
              cat >$part && [ $(wc -c <$part) = {size} ] && chmod 755 $part && sync $part && \

@@ -1,6 +1,6 @@
 //! `shoal machine rm`
 //!
-//! The node's record is removed last, because a later run finds the machine by it.
+//! The node's record is removed last, because a rerun needs that record to find the machine.
 
 use super::cluster::{Cluster, Found, is_reachable_manager, name};
 use super::health::Baseline;
@@ -20,9 +20,9 @@ use shoal_wire::v1::review::{CHECK_REMOVAL, MachineRemoval};
 use std::time::Duration;
 
 const DEMOTION_MAX: Duration = Duration::from_secs(60);
-/// The leader notices within this time that a node has left without a word.
+/// Maximum time for the leader to notice that a node has left without notifying it.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// The default timeout of a drain, and time for the tasks that it stops then.
+/// The default timeout of a drain, plus time to stop the tasks that remain after that timeout.
 const DRAIN_MAX: Duration = Duration::from_secs(720);
 const RECOVERY_MAX: Duration = Duration::from_secs(120);
 
@@ -43,7 +43,7 @@ pub(super) async fn remove(flags: &GlobalFlags, args: &RemoveArgs) -> Result<()>
         ));
     }
     if ends_cluster {
-        // The cluster must answer until the last machine goes.
+        // Sort so that the cluster stays reachable until its last machine is removed.
         nodes.sort_by_key(|node| (node.id == cluster.node_id, is_reachable_manager(node)));
     }
     for (done, node) in nodes.iter().enumerate() {
@@ -102,7 +102,7 @@ async fn remove_machine(
     }
     demote(cluster, &node).await?;
     if ends_cluster {
-        // A later run recognises a machine that has left by its drain.
+        // The `drain` availability lets a rerun recognise that this machine has left.
         cluster.change(id, |spec| spec.availability = Some(Availability::Drain)).await?;
     } else {
         if !machine.facts.is_daemon_running && node.status.state != NodeState::Down {
@@ -118,7 +118,7 @@ async fn remove_machine(
     if machine.facts.is_daemon_running {
         machine.leave().await?;
     } else {
-        // Only a daemon can leave, so that is left to a later `machine add`.
+        // Only a running daemon can leave the cluster, so a later `machine add` does that.
         let note = format!("mkdir -p /etc/shoal && echo {node_id} >{REMOVED_FILE}");
         machine.run("note the removal", &note).await?;
     }
@@ -127,7 +127,8 @@ async fn remove_machine(
     remove_record(cluster, id).await
 }
 
-/// The node's machine. `None` if an earlier run has done all but remove the node's record.
+/// Returns the node's machine. `None` if an earlier run has done everything except remove the
+/// node's record.
 async fn machine_of(cluster: &Cluster, node: &Node) -> Result<Option<Machine>> {
     let (refusal, is_daemon_running) = match cluster.look_for(node).await? {
         Found::Node(machine) => return Ok(Some(*machine)),
@@ -150,7 +151,8 @@ pub(super) async fn remove_record(cluster: &Cluster, id: &str) -> Result<()> {
     let delete =
         async || cluster.client.delete(&["nodes", id]).query(&[("force", true)]).warnings().await;
     cluster.retry(delete).await?.iter().for_each(|text| say("WARNING", text));
-    // A dead machine, which this command has not come through, may still be that of the context.
+    // The context may still point to the dead machine, even though this command connected through
+    // another manager.
     lead_context_here(cluster, id).await
 }
 
@@ -162,7 +164,7 @@ async fn check_removal(cluster: &Cluster, id: &str, purge: bool) -> Result<()> {
     cluster.retry(check).await.map_err(|error| error.or_old_daemon(other_way))
 }
 
-/// Turns to another manager, for this command and for the user's later ones.
+/// Switches to another manager, both for this command and in the user's context.
 async fn move_context(cluster: &mut Cluster, others: &[Node]) -> Result<()> {
     let manager = others.iter().find(|node| is_reachable_manager(node)).ok_or_else(|| {
         CliError::refused("it is the only manager: first promote another with `shoal node promote`")
@@ -181,8 +183,8 @@ async fn move_context(cluster: &mut Cluster, others: &[Node]) -> Result<()> {
     Ok(())
 }
 
-/// If the context's own machine is the node `leaving`, gives it the address of the manager that
-/// answers `cluster`. It keeps its address if another node has taken that over.
+/// If the context points to the node `leaving`, points it to the manager that `cluster` is
+/// connected to. The context is left unchanged if another node has taken over its address.
 pub(super) async fn lead_context_here(cluster: &Cluster, leaving: &str) -> Result<()> {
     let context = &cluster.client.context;
     let (Some(ssh), Ok(stored)) = (&cluster.ssh, Context::load(context)) else { return Ok(()) };

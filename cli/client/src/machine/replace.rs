@@ -1,7 +1,7 @@
 //! `shoal machine replace`
 //!
-//! The old node's record is removed last, because a later run finds its labels and its volumes by
-//! it.
+//! The old node's record is removed last, because a rerun needs that record to find the node's
+//! labels and volumes.
 
 use super::add::{add_one, check_mesh};
 use super::binary::Binaries;
@@ -27,10 +27,10 @@ use shoal_wire::v1::volume::LIST;
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-/// Marks the old node. Its value is the role of the new one, which the old one's demotion would
-/// hide from a later run.
+/// The label that marks the old node. Its value is the new node's role, which a rerun could not
+/// otherwise determine once the old node is demoted.
 const REPLACING_LABEL: &str = "shoal.being-replaced";
-/// The leader knows within this time whether a node answers.
+/// Maximum time for the leader to determine whether a node is reachable.
 const OUTCOME_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for the services to start again. A database may replay its log for minutes.
 const START_MAX: Duration = Duration::from_secs(600);
@@ -73,12 +73,12 @@ pub(super) async fn replace(flags: &GlobalFlags, args: &ReplaceArgs) -> Result<(
     if plan.lost && is_elsewhere {
         say("WARNING", &if_it_returns(&name(&old)));
     }
-    // The pins that are left are those that the new node does not meet.
+    // Warn about the remaining pins, which are those that the new node does not satisfy.
     left.pins.iter().for_each(|pin| say("WARNING", &render::replacement::pin(pin)));
     await_services(&cluster, &returning(&plan, &left), START_MAX).await
 }
 
-/// A dead machine was not told of its removal.
+/// Returns advice in case the dead machine comes back, since it was never told of its removal.
 fn if_it_returns(name: &str) -> String {
     format!(
         "erase the old machine of `{name}`, or keep it off: if it starts, it may run its old tasks on their old data\n\
@@ -105,16 +105,16 @@ fn is_marked(node: &Node) -> bool {
     node.spec.labels.contains_key(REPLACING_LABEL)
 }
 
-/// Whether the name now stands for the new machine, as after a finished replacement that has kept
-/// it.
+/// Whether `node` is ready and runs on the machine at `destination`. That is the case after a
+/// finished replacement that kept the node's name.
 async fn is_ready_at(cluster: &Cluster, node: &Node, destination: &Destination) -> bool {
     node.status.state == NodeState::Ready
         && cluster.destination(node).is_ok_and(|known| known == *destination)
         && cluster.machine(node).await.is_ok()
 }
 
-/// Waits until the leader knows whether the node answers. That takes a moment after its death, and
-/// after an election.
+/// Waits until the leader knows whether the node is reachable. That takes a moment after the node
+/// has died, and after an election.
 async fn await_outcome(cluster: &Cluster, node: &Node, is_off: bool) -> Result<Node> {
     wait_for(
         &format!("the leader to determine the state of `{}`", name(node)),
@@ -139,7 +139,7 @@ async fn ask_plan(cluster: &Cluster, node: &Node) -> Result<Replacement> {
     cluster.retry(ask).await.map_err(|error| error.or_old_daemon(other_way))
 }
 
-/// Names all flags that are missing at once.
+/// Checks that the user has given the required flags. The error lists all missing flags at once.
 fn check_consent(plan: &Replacement, args: &ReplaceArgs) -> Result<()> {
     let mut reasons = Vec::from_iter(plan.refusal.as_deref().filter(|_| !args.force));
     let is_taken_over =
@@ -180,7 +180,7 @@ async fn log_in(cluster: &Cluster, old: &Node, destination: &Destination) -> Res
 /// A replacement to which the user has agreed.
 struct Job<'a> {
     args: &'a ReplaceArgs,
-    /// As it was before this run.
+    /// The old node, as it was before this run.
     old: &'a Node,
     plan: &'a Replacement,
     machine: &'a Machine,
@@ -222,14 +222,15 @@ impl Job<'_> {
         self.args.role.unwrap_or(if is_manager { Role::Manager } else { Role::Worker })
     }
 
-    /// Takes the volumes off the old node. Without the `new` one, only those that fail over.
+    /// Moves the volumes off the old node. Without a `new` node, handles only the volumes that can
+    /// fail over.
     async fn rescue_volumes(&self, cluster: &Cluster, new: Option<&Node>) -> Result<()> {
         let is_due = |held: &HeldVolume| new.is_some() || held.rescue == Rescue::Failover;
         let mut errors = Vec::new();
         for planned in ask_plan(cluster, self.old).await?.volumes.into_iter().filter(is_due) {
             rescue::await_operation(&cluster.client, &planned.id).await?;
-            // Ask for the plan again: an operation takes along the other volumes of a task, so this
-            // volume may have left already.
+            // Request the plan again: an operation also moves a task's other volumes, so this
+            // volume may have been moved already.
             let volumes = ask_plan(cluster, self.old).await?.volumes;
             let Some(held) = volumes.into_iter().filter(is_due).find(|held| held.id == planned.id)
             else {
@@ -247,7 +248,7 @@ impl Job<'_> {
                 Ok(()) => {}
             }
         }
-        // A failover that has failed gets another turn when the new node is there.
+        // A failed failover is retried once the new node has joined.
         if errors.is_empty() || new.is_none() || (self.args.force && self.plan.lost) {
             errors.iter().for_each(|error| say("WARNING", error));
             return Ok(());
@@ -258,7 +259,8 @@ impl Job<'_> {
         Err(CliError::Refused(errors.join("\n")))
     }
 
-    /// Confirms for the new node those public addresses of the old one that its machine has.
+    /// Confirms each of the old node's public addresses for the new node, if the new machine has
+    /// that address.
     async fn hand_over_clients(&self, cluster: &Cluster, new: &Node) -> Result<()> {
         let ask = async || cluster.client.v1(&INGRESS, &[]).send().await;
         let nodes = match cluster.retry(ask).await {
@@ -295,8 +297,9 @@ impl Job<'_> {
         Ok(())
     }
 
-    /// A context that names the old machine gets the new one, because commands about one machine go
-    /// there. If that is no manager that answers, the removal chooses another.
+    /// Points a context from the old machine to the new one, because machine-scoped commands go to
+    /// the context's machine. If the new machine is not a reachable manager, the removal step
+    /// chooses another manager.
     async fn hand_over_context(&self, cluster: &Cluster, new: &Node) -> Result<()> {
         if cluster.ssh.is_none() || new.spec.role != Some(NodeRole::Manager) {
             return Ok(());
@@ -307,7 +310,8 @@ impl Job<'_> {
         }
     }
 
-    /// A machine that answers is emptied and uninstalled. Of a dead one only the record goes.
+    /// Removes the old node. A reachable machine is emptied and uninstalled. For a dead machine,
+    /// only the node's record is removed.
     async fn remove_old(&self, cluster: &mut Cluster, left: &Replacement) -> Result<()> {
         let id = &self.old.id;
         let removal = RemoveArgs { purge: false, force: self.args.force, nodes: vec![id.clone()] };
@@ -324,7 +328,8 @@ impl Job<'_> {
     }
 }
 
-/// The new node keeps the labels that it has, and so its own ssh address.
+/// Copies the old node's labels. The new node's existing labels take precedence, so it keeps its
+/// own ssh address.
 fn inherit_labels(new: &mut NodeSpec, old: &NodeSpec) {
     for (key, value) in &old.labels {
         if key != SSH_LABEL && key != REPLACING_LABEL {
@@ -333,7 +338,8 @@ fn inherit_labels(new: &mut NodeSpec, old: &NodeSpec) {
     }
 }
 
-/// The new node, unless it can't take the volume. The leader then chooses another.
+/// Returns the new node as the volume's destination, unless it can't host the volume. In that case
+/// the leader chooses another node.
 async fn target(cluster: &Cluster, volume: &HeldVolume, new: &Node) -> Result<Option<String>> {
     let all = cluster.retry(async || cluster.client.v1(&LIST, &[]).send().await).await?;
     let has_namesake = all.iter().any(|other| other.node_id == new.id && other.name == volume.name);
@@ -347,7 +353,8 @@ async fn set_addresses(cluster: &Cluster, id: &str, addresses: Vec<String>) -> R
     cluster.retry(async || cluster.client.v1(&SET_ADDRESSES, &[id]).body(&body).send().await).await
 }
 
-/// The services whose data has come along, and that nothing else is known to keep from starting.
+/// Returns the services that are expected to start again: their data was moved, and nothing else is
+/// known to block them.
 fn returning<'a>(plan: &'a Replacement, left: &'a Replacement) -> BTreeSet<&'a str> {
     let mut held_up = services(&left.volumes);
     held_up.extend(left.pins.iter().map(|pin| pin.service.as_str()));

@@ -12,10 +12,11 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::time::timeout;
 
-/// Enough to send the binary over a slow line, or to stop containers with long grace periods.
+/// Timeout for a remote command. It is enough to send the binary over a slow link, or to stop
+/// containers with long grace periods.
 const COMMAND_MAX: Duration = Duration::from_secs(1_800);
-/// How long the messages of an `ssh` that has ended may take. A `ProxyCommand` may keep their pipe
-/// open for ever.
+/// How long to keep reading the messages of an `ssh` that has exited. A `ProxyCommand` may keep
+/// their pipe open forever.
 const LAST_WORDS_MAX: Duration = Duration::from_secs(2);
 
 /// Keeps the login open, however long it is idle. If it breaks, the next command logs in again.
@@ -38,7 +39,7 @@ pub(super) struct Output {
 }
 
 impl Ssh {
-    /// `ssh` checks the host key, and asks its questions on the terminal.
+    /// Logs in. `ssh` checks the host key, and shows any prompts on the terminal.
     pub(super) async fn connect(destination: &Destination) -> Result<Self> {
         let login = Login::new(destination.arguments());
         let mut session = spawn(&login, &shell("echo shoal:$(id -u); exec cat >/dev/null")?)?;
@@ -88,7 +89,8 @@ impl Ssh {
         let mut errors = ssh.child.stderr.take();
         let feed = async move {
             if let Some(mut stdin) = stdin {
-                // A command that stops reading has failed, and says why.
+                // Ignore a write error: a command that stops reading has failed, and reports its
+                // own reason.
                 drop(stdin.write_all(input).await);
             }
         };

@@ -19,7 +19,8 @@ use shoal_wire::docker::node::Node;
 use shoal_wire::docker::swarm::UnlockKey;
 use std::time::Duration;
 
-/// Tells this command's hold on the feature level from one of the user's.
+/// The value that marks this command's hold on the feature level, to distinguish it from a hold
+/// that the user has set.
 const HOLD_VALUE: &str = "machine-upgrade";
 const RECOVERY_MAX: Duration = Duration::from_secs(45);
 /// The script that restores the previous binary. If the new one was never put in place,
@@ -38,8 +39,8 @@ pub(super) async fn upgrade(flags: &GlobalFlags, args: &UpgradeArgs) -> Result<(
         turns
             .extend(Turn::of(&cluster, node, &binaries).await.map_err(|err| failure(&name, &err))?);
     }
-    // A bad binary does the least harm on a worker, and the leader changes only once if it comes
-    // last.
+    // Upgrade workers first, because a bad binary does the least harm there. Upgrade the leader
+    // last, so that leadership changes only once.
     turns.sort_by_key(|Turn { node, machine, .. }| {
         (!machine.facts.has_previous, node.manager_status.is_some(), is_leader(node), name(node))
     });

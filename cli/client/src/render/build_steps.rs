@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// Lines of output that a terminal shows below a running step.
 const TAIL_LINES_MAX: usize = 6;
-/// A longer line of output is broken.
+/// A longer line of output is split.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 /// Turns the daemon's messages into text. Times are counted from the start of the build.
@@ -19,9 +19,10 @@ pub(crate) struct Steps {
     finished: usize,
     /// The step of the last plain line.
     shown: Option<usize>,
-    /// Lines that wait for the next [`Self::draw`], and stay.
+    /// Permanent lines that the next [`Self::draw`] prints.
     lasting: String,
-    /// Lines at the end of the terminal that the next [`Self::draw`] replaces.
+    /// The number of temporary lines at the bottom of the terminal, which the next [`Self::draw`]
+    /// replaces.
     passing: usize,
     warnings: Vec<String>,
     /// The platform's name with a separating space, or nothing if the build has only one platform.
@@ -147,7 +148,8 @@ impl Steps {
         self.finished += 1;
     }
 
-    /// Adds a line in the plain style, below the step's title if the last one was of another step.
+    /// Adds a line in the plain style. The step's title is printed first if the previous line
+    /// belonged to another step.
     fn plain(&mut self, id: usize, line: Option<&str>) {
         let (None, Some(step)) = (self.terminal, self.running.get(&id)) else { return };
         if self.shown != Some(id) {

@@ -18,7 +18,7 @@ pub(crate) const COLUMNS: &[Column] = &[
     ("NAMES", "Names"),
 ];
 
-/// Characters of a command and of a mount in a table, as docker's.
+/// Maximum width of a command and of a mount in a table, as in Docker.
 const COMMAND_WIDTH: usize = 20;
 const MOUNT_WIDTH: usize = 15;
 
@@ -37,7 +37,8 @@ pub(crate) fn raw_format(quiet: bool, with_size: bool) -> String {
     .concat()
 }
 
-/// With every field that a template may name, or with those of [`COLUMNS`] only.
+/// Returns a container's row, with either every field that a template may use, or only the fields
+/// of [`COLUMNS`].
 pub(crate) fn row(one: &ContainerSummary, now: Timestamp, whole: bool, all_fields: bool) -> Value {
     let cut = |text: &str, width| human::ellipsis(text, if whole { usize::MAX } else { width });
     let id = one.id.as_str();
@@ -93,12 +94,13 @@ pub(crate) fn row(one: &ContainerSummary, now: Timestamp, whole: bool, all_field
     row
 }
 
-/// An address before a port: IPv6 has brackets.
+/// Formats an address to precede a port: an IPv6 address gets brackets.
 pub(crate) fn host(ip: &str) -> String {
     if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() }
 }
 
-/// Neighbouring ports become a range. Those that have another number outside come last.
+/// Formats ports, and merges consecutive ones into a range. Ports that are published under a
+/// different number come last.
 fn ports(ports: &[PortSummary]) -> String {
     let mut ports: Vec<_> = ports.iter().collect();
     ports.sort_by_key(|port| {

@@ -49,7 +49,8 @@ const CACHE_RAW: &str = "build_cache_id: {{.ID}}\nparent_id: \nbuild_cache_type:
     last_used_at: {{.LastUsedAt}}\nlast_used_since: {{.LastUsedSince}}\nusage_count: {{.UsageCount}}\n\
     in_use: {{.InUse}}\nshared: {{.Shared}}\n";
 
-/// For each object: whether it is in use, and the bytes that only it takes.
+/// Returns, for each object, whether it is in use, and the bytes that it does not share with
+/// others.
 fn measure<T>(objects: &Option<Vec<T>>, one: fn(&T) -> (bool, i64)) -> Vec<(bool, i64)> {
     objects.iter().flatten().map(one).collect()
 }

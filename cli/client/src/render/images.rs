@@ -16,7 +16,7 @@ pub(crate) const COLUMNS: &[Column] = &[
     ("SIZE", "Size"),
 ];
 
-/// Characters of an instruction or a description in a table, as docker's.
+/// Maximum width of an instruction or a description in a table, as in Docker.
 const TEXT_WIDTH: usize = 45;
 const NONE: &str = "<none>";
 
@@ -142,7 +142,8 @@ pub(crate) fn one_line(text: &str, whole: bool) -> String {
     if whole { line } else { human::ellipsis(&line, TEXT_WIDTH) }
 }
 
-/// The line for a name or an image that was removed, with the words for these two.
+/// Returns the line for a removed tag or image. `untagged` and `deleted` are the words for these
+/// two cases.
 pub(crate) fn removal(gone: &Removed, [untagged, deleted]: [&str; 2]) -> String {
     match gone {
         Removed::Untagged(name) => format!("{untagged}: {name}\n"),

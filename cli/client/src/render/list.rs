@@ -11,7 +11,7 @@ pub(crate) type Row = Map<String, Value>;
 /// A column of the default table: header and field.
 pub(crate) type Column = (&'static str, &'static str);
 
-/// The narrowest column with its padding, as docker's.
+/// Minimum column width, including padding, as in Docker.
 const COLUMN_WIDTH_MIN: usize = 10;
 
 /// How a list is shown.
@@ -33,7 +33,7 @@ impl<'a> ListStyle<'a> {
     }
 }
 
-/// Makes rows of objects. A map of `Labels` becomes text, and stays at hand for `.Label`.
+/// Converts objects to rows. A `Labels` map becomes text, and is also kept as a map for `.Label`.
 pub(crate) fn rows(objects: impl Iterator<Item = Value>) -> Vec<Row> {
     objects.filter_map(row).collect()
 }
@@ -85,8 +85,8 @@ pub(crate) fn table(rows: &[Row], columns: &[Column]) -> String {
     aligned(std::iter::once(head).chain(body).collect(), COLUMN_WIDTH_MIN)
 }
 
-/// The header of each field stands where its value will be, so the template is rendered once with
-/// the headers.
+/// Renders a table from a template. The header row is produced by rendering the template once with
+/// the headers as values.
 fn table_of_template(
     rows: &[Row],
     template: &str,

@@ -1,4 +1,5 @@
-//! From values to text: tables, templates, sizes and times. Pure, so that golden tests can pin it.
+//! Renders values as text: tables, templates, sizes and times. Pure, so that golden tests can cover
+//! it.
 
 pub(crate) mod build_steps;
 pub(crate) mod containers;

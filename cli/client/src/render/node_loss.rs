@@ -45,8 +45,8 @@ pub(crate) fn text(loss: &NodeLoss, now: Timestamp) -> String {
     format!("If node {} dies:\n{lines}{heading}{}", escaped(&loss.node), plans.collect::<String>())
 }
 
-/// One line for each service and site that will not answer at all while the node reboots, or one
-/// that says that there is none.
+/// Returns one line for each service and site that will be completely unavailable while the node
+/// reboots, or a single line saying that there are none.
 pub(crate) fn during_reboot(loss: &NodeLoss) -> Vec<String> {
     let away = loss.services.iter().filter(|plan| plan.serving_min == Some(0));
     let mut lines = Vec::from_iter(away.map(|plan| {

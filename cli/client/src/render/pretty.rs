@@ -247,7 +247,7 @@ fn shown(value: Option<impl ToString>) -> String {
     value.map(|value| value.to_string()).unwrap_or_default()
 }
 
-/// Each word with a blank behind it.
+/// Joins the words, with a space after each.
 fn spaced<'a>(words: impl Iterator<Item = &'a String>) -> String {
     words.flat_map(|word| [word.as_str(), " "]).collect()
 }

@@ -6,9 +6,9 @@ use serde_json::Value as Json;
 
 const NO_VALUE: &str = "<no value>";
 
-/// The field of a row in which `.Label "key"` looks. `json` leaves it out.
+/// The row field in which `.Label "key"` looks up labels. `json` omits it.
 pub(crate) const LABEL_MAP: &str = "LabelMap_";
-/// Maps whose keys are the user's, not names of fields.
+/// Maps whose keys are user data, not field names.
 const USER_MAPS: [&str; 5] = ["Labels", LABEL_MAP, "Attributes", "Networks", "Options"];
 /// Fields that Go's types always have, and that the API leaves out when they are not set.
 const OPTIONAL_FIELDS: [&str; 7] =
@@ -58,8 +58,8 @@ impl Format {
         })
     }
 
-    /// For the first line of a table: functions leave a header as it is, and that of a label is the
-    /// end of its key.
+    /// Parses a template for a table's header row. Functions leave a header unchanged, and a
+    /// label's header is the last part of its key.
     pub(crate) fn for_headers(text: &str) -> Result<Self> {
         let Self { mut template, fields, is_lenient } = Self::parse(text)?;
         for name in ["json", "upper", "lower", "title", "truncate", "join", "split"] {
@@ -90,8 +90,8 @@ impl Format {
         let failed = |err: TemplateError| CliError::Template(err.to_string());
         let text = self.render_lenient(value)?;
         if text.contains(NO_VALUE) && !self.is_lenient {
-            // A null field prints the same as a missing one. With the nulls filled in, only missing
-            // fields remain.
+            // A null field prints the same as a missing one. So render again with the nulls filled
+            // in, to detect the fields that are really missing.
             let empty = to_template(&serde_json::json!({}), &Value::Nil, &[]);
             let filled = to_template(value, &empty, &self.fields);
             if self.template.execute_to_string(&filled).is_ok_and(|text| text.contains(NO_VALUE)) {
@@ -202,7 +202,7 @@ fn index(args: &[Value]) -> gotmpl::Result<Value> {
     Ok(value)
 }
 
-/// Go's empty lists and maps are `null` in JSON.
+/// `len` for templates. It accepts `null`, which is how Go's empty lists and maps appear in JSON.
 fn len(args: &[Value]) -> gotmpl::Result<Value> {
     let count = match argument(args, 0)? {
         Value::Nil => 0,

@@ -17,7 +17,8 @@ enum Kind {
     DurationPointer,
 }
 
-/// The fields that hold an object (none: the top), a kind, and that object's fields of this kind.
+/// Each entry lists the fields that contain an object (none for the top level), a kind, and that
+/// object's fields of this kind.
 const FIELDS: &[(&str, Kind, &str)] = &[
     ("", Kind::Pointer, "PreviousSpec UpdateStatus ServiceStatus JobStatus JobIteration"),
     ("", Kind::Pointer, "ManagerStatus"),
@@ -65,8 +66,8 @@ const FIELDS: &[(&str, Kind, &str)] = &[
     ("Engine", Kind::Map, "Labels"),
 ];
 
-/// Gives a service, task, node, secret or config the fields that `template` has `named`. Other
-/// objects stay as they are.
+/// Adds the missing fields that `template` has `named` to a service, task, node, secret or config.
+/// Other objects are left unchanged.
 pub(crate) fn fill(object: &mut Value, template: &str, named: &[String]) {
     let printed: Vec<&str> = template
         .split("{{")
@@ -100,8 +101,8 @@ fn fill_in(value: &mut Value, holder: &str, named: &[String], printed: &[&str]) 
     }
 }
 
-/// A field becomes the text that Go prints only if the template does nothing else with it: `if` and
-/// `json` need the value.
+/// Converts a field to the text that Go would print, but only if the template does nothing except
+/// print it. `if` and `json` need the original value.
 fn in_go(kind: Kind, present: Option<&Value>, uses: usize, prints: usize) -> Option<Value> {
     let is_only_printed = prints == uses;
     Some(match (kind, present) {

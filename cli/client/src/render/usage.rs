@@ -176,7 +176,7 @@ pub(crate) fn compare(nodes: &mut [NodeUsage], before: &[NodeUsage]) {
     }
 }
 
-/// A restart sets counters back; that reads as no load.
+/// A restart resets the counters, which is shown as zero load.
 fn percent(part: i64, whole: i64) -> f64 {
     if part > 0 && whole > 0 { part as f64 * 100.0 / whole as f64 } else { 0.0 }
 }

@@ -91,7 +91,7 @@ fn restore_test(volume: &Volume, now: Timestamp) -> Vec<String> {
     proof.into_iter().chain(news.map(str::to_owned)).collect()
 }
 
-/// How the last check of the repository of `what` has ended: a line of output, or an error.
+/// Returns the result of the last check of the repository of `what`: a line of output, or an error.
 pub(crate) fn outcome(checks: &RepositoryChecks, what: &str) -> Result<String, CliError> {
     if let Some(failed) = &checks.failed {
         return Err(CliError::Refused(format!(
@@ -187,7 +187,7 @@ pub(crate) fn notes(volume: &Volume) -> Vec<String> {
     troubles.chain(kept.map(|former| set_aside(volume, former))).collect()
 }
 
-/// Why a volume is not as its policy asks.
+/// Returns the reasons why a volume does not meet its policy.
 pub(crate) fn problems(volume: &Volume) -> impl Iterator<Item = String> {
     let one = |copy: &StandbyCopy| {
         Some(format!("the copy on {} is not being updated: {}", copy.node, copy.problem.as_ref()?))
@@ -196,7 +196,7 @@ pub(crate) fn problems(volume: &Volume) -> impl Iterator<Item = String> {
     own.chain(volume.copies.iter().filter_map(one))
 }
 
-/// Why a volume that asks for automatic failover would not get it.
+/// Returns why automatic failover would not happen for a volume that has it enabled.
 pub(crate) fn not_armed(volume: &Volume) -> Option<String> {
     volume.failover_obstacle.as_ref().map(|why| format!("failover is not armed: {why}"))
 }

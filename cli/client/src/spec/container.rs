@@ -51,7 +51,7 @@ pub(crate) fn body(flags: &ContainerFlags, attach: Attach) -> Result<ContainerCo
         &flags.network_aliases,
         flags.mac_address.as_deref(),
     )?;
-    // A bare name that has no value here unsets the image's variable.
+    // A bare name that is not set in this environment unsets the image's variable.
     let mut env = parse::environment(&[], &flags.env_file)?;
     env.extend(flags.env.iter().map(|text| parse::variable(text).unwrap_or_else(|| text.clone())));
     let member = |key| (key, Empty {});
@@ -216,7 +216,7 @@ fn ports(texts: &[String]) -> Result<(Vec<String>, Bindings)> {
         let inside = range(inside).ok_or_else(error)?;
         let outside = match outside {
             "" | "0" => vec![outside.to_owned(); inside.len()],
-            // The daemon takes a free port of the range.
+            // The daemon picks a free port from the range.
             _ if inside.len() == 1 && range(outside).is_some() => vec![outside.to_owned()],
             _ => range(outside).ok_or_else(error)?.iter().map(u16::to_string).collect(),
         };

@@ -31,7 +31,8 @@ pub(crate) fn update(spec: &mut ServiceSpec, args: &UpdateArgs, ids: &NetworkIds
     let added = published(&args.publish_add)?;
     if !added.is_empty() {
         let ports = &mut spec.endpoint_spec.get_or_insert_default().ports;
-        // A target may be published at several ports, so only the same pair is replaced.
+        // A target port may be published on several ports, so an entry is replaced only if both of
+        // its ports match.
         let identity = |port: &PortConfig| (port.publish_mode, port.key());
         ports.retain(|port| added.iter().all(|new| identity(new) != identity(port)));
         ports.extend(added);

@@ -49,8 +49,8 @@ pub(crate) fn of(spec: &ServiceSpec) -> (&'static str, Option<u64>) {
     }
 }
 
-/// Like [`scale`], but refuses a number that the autoscaler would overrule. It does not overrule a
-/// stop or a start.
+/// Like [`scale`], but refuses a count that the autoscaler would override. The autoscaler does not
+/// override a stop or a start.
 pub(crate) fn scale_by_hand(spec: &mut ServiceSpec, replicas: u64) -> Result<()> {
     if spec.shoal.autoscale.replicas.is_some() && replicas > 0 && of(spec).1 != Some(0) {
         let name = &spec.name;

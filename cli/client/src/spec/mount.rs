@@ -37,7 +37,7 @@ pub(crate) fn mount(text: &str) -> Result<Mount> {
     Ok(mount)
 }
 
-/// A relative source is a path only when it says so, as in docker.
+/// As in Docker, a relative source is treated as a path only if it is explicitly written as one.
 pub(crate) fn source(text: &str) -> Result<String> {
     if !text.starts_with('.') {
         return Ok(text.to_owned());

@@ -61,7 +61,7 @@ fn number(address: IpAddr) -> (u32, u128) {
     }
 }
 
-/// Gives each subnet the gateway and the range that lie in it.
+/// Assigns each gateway and IP range to the subnet that contains it.
 fn ipam(args: &CreateArgs) -> Result<Vec<IpamConfig>> {
     let mut found = Vec::new();
     for text in &args.subnets {
@@ -180,8 +180,8 @@ fn set_flags(
     Ok(())
 }
 
-/// The networks of a container: the mode, which is the first, and the settings in each that a user
-/// has made.
+/// A container's networks: the network mode, which is the first network, and the user's settings
+/// for each network.
 pub(crate) struct ContainerNetworks {
     pub(crate) mode: String,
     pub(crate) endpoints: Vec<(String, EndpointSettings)>,

@@ -6,7 +6,7 @@ use shoal_wire::docker::service::{PortConfig, Protocol, PublishMode};
 use shoal_wire::docker::value::{Nanos, Ulimit};
 use std::collections::BTreeMap;
 
-/// The words of a command line that is given in one, as a shell would take them apart.
+/// Splits a command line that is given as one string into words, as a shell would.
 pub(crate) fn words(flag: &str, text: &str) -> Result<Vec<String>> {
     let error =
         || CliError::Usage(format!("invalid argument {text:?} for \"{flag}\": unterminated quote"));
@@ -112,14 +112,14 @@ pub(crate) fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// A switch in a list of fields; its bare name turns it on.
+/// Parses a boolean in a list of fields. A bare name means true.
 pub(crate) fn is_true(flag: &str, value: &str) -> Result<bool> {
     boolean(value)
         .or(value.is_empty().then_some(true))
         .ok_or_else(|| invalid(flag, value, "expected true or false"))
 }
 
-/// A number, an address, or one of the API's words.
+/// Parses a number, an address, or one of the API's enum values.
 pub(crate) fn value<T: std::str::FromStr>(flag: &str, text: &str, expected: &str) -> Result<T> {
     text.parse().map_err(|_| invalid(flag, text, &format!("expected {expected}")))
 }

@@ -59,8 +59,8 @@ impl Flag<'_> {
         Ok(())
     }
 
-    /// Removes labels of a spec. `inspect` shows Shoal's own settings as labels, so those are
-    /// removed by that name too.
+    /// Removes labels from a spec. `inspect` shows Shoal's own settings as labels, so a setting can
+    /// be removed by its label name too.
     pub(crate) fn remove_labels<T: HasSettings>(
         self,
         spec: &mut T,
@@ -78,8 +78,9 @@ impl Flag<'_> {
         self.remove_as(list, |text| Ok(text.to_owned()), names)
     }
 
-    /// `spelled` writes a value of the flag as `names` would. A value removes all things that have
-    /// it as their first name. If there are none, it is tried as their second name, and so on.
+    /// Removes the items that the flag's values match. `spelled` normalizes a value to the form
+    /// that `names` uses. A value removes all items that have it as their first name. If there are
+    /// none, their second names are tried, and so on.
     fn remove_as<T>(
         self,
         list: &mut Vec<T>,
@@ -120,7 +121,7 @@ impl Flag<'_> {
     }
 }
 
-/// `NAME=VALUE` is named by `NAME`, and by all of it.
+/// Returns the names that match `NAME=VALUE`: `NAME`, and the whole text.
 fn key_and_whole(text: &str, separator: char) -> Names {
     vec![text.split(separator).next().unwrap_or(text).to_owned(), text.to_owned()]
 }
@@ -186,7 +187,7 @@ fn files(container: &mut ContainerSpec, args: &UpdateArgs) -> Result<()> {
         (Secret, Flag("--secret-rm", &args.secret_rm), &mut container.secrets),
         (Config, Flag("--config-rm", &args.config_rm), &mut container.configs),
     ] {
-        // With a target, it names only that use of the secret.
+        // A value with a target matches only the reference with that target.
         let spelled = |text: &str| {
             let (source, file) = super::secret::file(kind, text)?;
             let target = kind.path_of(&file.name);
@@ -217,7 +218,7 @@ fn settings(container: &mut ContainerSpec, args: &UpdateArgs) -> Result<()> {
         .remove(&mut dns.options, |it| key_and_whole(it, ':'))
 }
 
-/// A line of /etc/hosts may have several names, and goes with its last one.
+/// A line of /etc/hosts may have several names. The line is removed when its last name is removed.
 fn hosts(container: &mut ContainerSpec, given: &[String]) -> Result<()> {
     if given.is_empty() {
         return Ok(());
@@ -240,8 +241,9 @@ fn hosts(container: &mut ContainerSpec, given: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// A single number is a target, as in Docker, or else a published port. The protocol and the mode
-/// that are assumed for a value without them count only where they tell two ports apart.
+/// Removes published ports. A single number matches a target port, as in Docker, or else a
+/// published port. If a value omits the protocol or the mode, their defaults are used only to
+/// choose between several matching ports.
 fn ports(spec: &mut ServiceSpec, given: &[String]) -> Result<()> {
     let present = spec.ports().to_vec();
     let mut gone = Vec::new();

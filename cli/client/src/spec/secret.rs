@@ -33,7 +33,8 @@ pub(crate) fn file(kind: SecretKind, flag: &str) -> Result<(String, FileTarget)>
     Ok((source, file))
 }
 
-/// Adds references to those of a container. One that is there already moves to the end.
+/// Adds secret or config references to a container's list. A reference that is already in the list
+/// moves to the end.
 pub(crate) fn add(references: &mut Vec<FileReference>, added: &[FileReference]) {
     references.retain(|used| !added.contains(used));
     references.extend_from_slice(added);

@@ -168,7 +168,8 @@ fn capabilities(names: &[String]) -> BTreeSet<String> {
     spelled.collect()
 }
 
-/// Adding a dropped capability only takes it off that list, and vice versa. `RESET` empties a list.
+/// Adding a dropped capability only removes it from the drop list, and vice versa. `RESET` empties
+/// a list.
 fn change_capabilities(container: &mut ContainerSpec, args: &UpdateArgs) {
     let mut to_add = capabilities(&args.cap_add);
     let mut to_drop = capabilities(&args.cap_drop);
@@ -250,7 +251,7 @@ fn apply_flags(spec: &mut ServiceSpec, flags: &SpecFlags) -> Result<()> {
     if flags.log_driver.is_some() || !flags.log_opts.is_empty() {
         let driver = task.log_driver.get_or_insert_default();
         if let Some(name) = &flags.log_driver {
-            // As in Docker: the former options may mean nothing to this driver.
+            // As in Docker, clear the old options, because they may not apply to the new driver.
             driver.options.clear();
             driver.name.clone_from(name);
         }

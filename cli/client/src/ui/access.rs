@@ -1,5 +1,6 @@
-//! Who may talk to the server. Loopback is no protection: other users, containers in the host's
-//! network, and every site that the browser shows can all send requests there.
+//! Access control for the dashboard's server. Listening on loopback is no protection: other users,
+//! containers in the host's network, and any site that is open in the browser can all send requests
+//! to it.
 
 use super::answer::Failure;
 use hyper::header::{AUTHORIZATION, HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
@@ -24,14 +25,14 @@ impl Access {
         Self { host: address.to_string(), code: RefCell::new(secret()), token: secret() }
     }
 
-    /// The address that logs a browser in. A fragment is sent to no server, and is never part of a
-    /// `Referer`.
+    /// Returns the login URL. The code is in the fragment, which is never sent to a server, and is
+    /// never part of a `Referer`.
     pub(super) fn link(&self) -> String {
         format!("http://{}/#code={}", self.host, self.code.borrow())
     }
 
-    /// Refuses what another site has made the browser send. With a name of its own that resolves to
-    /// loopback, such a site is its own origin, and only `Host` tells.
+    /// Rejects cross-site requests. With DNS rebinding, a site's own name resolves to loopback, so
+    /// its requests are same-origin, and only the `Host` header reveals them.
     pub(super) fn check_origin(&self, method: &Method, headers: &HeaderMap) -> Result<(), Failure> {
         let origin = format!("http://{}", self.host);
         let only_reads =
@@ -54,8 +55,8 @@ impl Access {
         Ok(&self.token)
     }
 
-    /// A script can't add headers to a WebSocket, so there the token is among the protocols that it
-    /// offers.
+    /// Checks the token. A script can't add headers to a WebSocket request, so a WebSocket sends
+    /// the token as one of its subprotocols.
     pub(super) fn check_token(&self, headers: &HeaderMap) -> Result<(), Failure> {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("");
         let mut offered = text(SEC_WEBSOCKET_PROTOCOL).split(',');

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use shoal_model::primitives::error::chain;
 use shoal_wire::v1::{self, ERROR_CODE_HEADER, ErrorCode};
 
-/// Names, labels and log lines are hostile. If one ever became markup, it could neither run nor
-/// send anything away.
+/// The Content Security Policy. Names, labels and log lines are untrusted. If one were ever
+/// rendered as markup, it could neither run code nor send data anywhere.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; \
     img-src 'self' data:; font-src 'self'; connect-src 'self'; base-uri 'none'; \
     form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
@@ -22,8 +22,8 @@ const HEADERS: [(&str, &str); 6] = [
     ("referrer-policy", "no-referrer"),
     ("cross-origin-opener-policy", "same-origin"),
     ("cross-origin-resource-policy", "same-origin"),
-    // Logs and settings must not stay on the disk, and the next server on this port may have other
-    // files.
+    // Disable caching: logs and settings must not be stored on disk, and the next server on this
+    // port may serve different files.
     ("cache-control", "no-store"),
 ];
 
@@ -36,7 +36,8 @@ pub(super) struct Failure {
     pub(super) status: u16,
     code: ErrorCode,
     message: String,
-    /// The browser has to log in. A registry's refusal has the same status.
+    /// Whether the browser has to log in. The status alone can't show this, because a registry's
+    /// denial has the same status.
     #[serde(skip)]
     needs_login: bool,
 }
@@ -60,8 +61,8 @@ impl Failure {
         Self { needs_login: true, ..Self::new(StatusCode::UNAUTHORIZED, message) }
     }
 
-    /// For a request that changes something: a daemon that went away without an answer may have
-    /// carried it out.
+    /// Converts the error of a write request. If the daemon disconnected without a response, it may
+    /// still have executed the request.
     pub(super) fn of_write(error: CliError) -> Self {
         match error {
             CliError::Protocol(_) => Self { code: ErrorCode::OutcomeUnknown, ..error.into() },
@@ -107,11 +108,11 @@ pub(super) fn whole(content_type: &'static str, body: impl Into<Bytes>) -> Answe
 }
 
 pub(super) fn json(value: &impl Serialize) -> Answer {
-    // Only a map whose keys are no texts can't be encoded, and no answer has one.
+    // Encoding fails only for a map with non-string keys, and no response contains one.
     whole("application/json", serde_json::to_vec(value).unwrap_or_default())
 }
 
-/// Adds the headers that keep the page and other sites apart.
+/// Adds the headers that isolate the page from other sites.
 pub(super) fn secured(mut answer: Answer) -> Answer {
     for (name, value) in HEADERS {
         answer.headers_mut().insert(name, HeaderValue::from_static(value));

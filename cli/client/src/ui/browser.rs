@@ -9,8 +9,8 @@ use tempfile::NamedTempFile;
 /// How long a browser may take to start and read the file.
 const START_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Does nothing without a desktop, and for root, as whom no browser should run. The link was
-/// printed anyway.
+/// Opens the link. Does nothing without a desktop, or for root, because a browser should not run as
+/// root. The link was printed anyway.
 pub(super) async fn open(link: &str) {
     let Some(opener) = opener(std::env::consts::OS, |name| variable(name).is_some()) else {
         return;
@@ -24,8 +24,8 @@ pub(super) async fn open(link: &str) {
     }
 }
 
-/// The program that opens a file on the user's desktop, if there is one. `is_set` looks at a
-/// variable.
+/// Returns the program that opens a file on the user's desktop, if there is one. `is_set` checks an
+/// environment variable.
 fn opener(system: &str, is_set: impl Fn(&str) -> bool) -> Option<&'static str> {
     match system {
         // Whoever is logged in over ssh does not see the Mac's screen.

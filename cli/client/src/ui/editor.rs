@@ -1,9 +1,9 @@
 //! Deploys an edited Compose file in a process of its own, for a manager's dashboard.
 //!
-//! The loader's time and memory are the sender's to choose, so the daemon never runs it. It starts
-//! `shoal stack-editor NAME`, which limits itself before it reads anything. That process has two
-//! sockets. On its standard input it gets the edit, and writes its outcome. On its standard output
-//! it reaches the API, with the browser's login.
+//! The sender controls how much time and memory the loader uses, so the daemon never runs the
+//! loader itself. It starts `shoal stack-editor NAME`, which sets its own resource limits before it
+//! reads anything. That process has two sockets. On its standard input it reads the edit, and
+//! writes its outcome. Its standard output is a connection to the API, with the browser's login.
 
 use super::answer::{self, Answer, Failure};
 use crate::client::{Client, protocol};
@@ -42,7 +42,7 @@ static OF_IDENTITY: Semaphores<String> = Semaphores::new(1);
 /// Two processes for admins, and two for all others.
 static BY_IS_ADMIN: Semaphores<bool> = Semaphores::new(2);
 
-/// The JSON of the answer, or why there is none.
+/// The response's JSON, or the failure.
 type EditOutcome = Result<String, Failure>;
 
 /// The daemon's side. It awaits the `body` only if the user may deploy the stack.
@@ -67,7 +67,8 @@ pub(super) async fn deploy(
     Ok(answer::whole("application/json", outcome?))
 }
 
-/// Returns what the process has written. That is no whole outcome if a limit has ended it.
+/// Runs the editor process and returns its output. The output is incomplete if a resource limit
+/// killed the process.
 async fn run(dialer: Arc<Dialer>, name: &str, body: Bytes) -> io::Result<Vec<u8>> {
     let (mut edit, input) = socket_pair()?;
     let (api, output) = socket_pair()?;
@@ -105,7 +106,7 @@ async fn serve_api(mut session: UnixStream, dialer: Arc<Dialer>) -> io::Result<(
     multiplex::serve(Box::new(session), connect).await
 }
 
-/// Runs `shoal stack-editor NAME`. The caller has limited the process.
+/// Runs `shoal stack-editor NAME`. The caller has already set the process's resource limits.
 pub fn editor_main(name: &str) -> ExitCode {
     run_to_end(async { answer_daemon(name).await.map_err(CliError::io("talk to the daemon")) })
 }

@@ -1,4 +1,5 @@
-//! What `shoal ui` answers. Only the page's own files and the login are open without the token.
+//! The request handling of `shoal ui`. Only the page's own files and the login are accessible
+//! without the token.
 
 use super::access::Access;
 use super::answer::{self, Answer, Failure};
@@ -35,7 +36,7 @@ struct LoggedIn<'a> {
 }
 
 impl Server {
-    /// `limit` is that of `client`.
+    /// `limit` must be the limit that `client` has.
     pub(super) fn new(client: Client, limit: Limit, access: Access, files: PageFiles) -> Self {
         let session = session(&client, limit);
         Self { access, files, routes: Routes::new(client, session) }

@@ -4,8 +4,8 @@
 //! They differ only in how a browser logs in and in where a Compose file is loaded (`editor`), and
 //! share `routes`.
 //!
-//! *Absent:* state, and decisions about rights. `access` decides who may talk to this server; what
-//! that party may then do is up to the daemon. docs/reference/dashboard.md has the protocol.
+//! *Absent:* state, and authorization. `access` decides who may connect to this server, and the
+//! daemon decides what they may do. docs/reference/dashboard.md describes the protocol.
 
 mod access;
 mod answer;
@@ -50,7 +50,7 @@ use tokio::net::{TcpListener, TcpStream};
 const CONNECTIONS_MAX: usize = 128;
 /// The longest wait for the head of a request, also between two requests.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(60);
-/// Wait after a failure to accept a connection, for example without descriptors.
+/// Delay after `accept` fails, for example when file descriptors have run out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves until the user interrupts it.
@@ -62,7 +62,7 @@ pub(crate) async fn run(flags: &GlobalFlags, args: UiArgs, files: PageFiles) -> 
     files::require_page(files)?;
     let limit = if args.read_only { Limit::ReadOnly } else { Limit::NoSecrets };
     let client = Client::new(flags)?.limited(limit).of_cluster();
-    // A wrong context is an error here, and not an empty page.
+    // Ping first, so that a wrong context causes an error here instead of an empty page.
     client.get(&["_ping"]).send().await?;
     let place = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port.unwrap_or(0)));
     let failed = || CliError::io(format!("listen on {place}"));
@@ -98,8 +98,8 @@ async fn print_port_link(client: &Client) -> Result<()> {
     print(&format!("{}\n", printable(&url, usize::MAX)))
 }
 
-/// The link at `authority`, which this computer is known to reach. `None` if it has the port's
-/// name, for which browsers trust the certificate.
+/// Rewrites the link to use `authority`, which this computer is known to reach. Returns `None` if
+/// the link already uses the access port's host name, for which browsers trust the certificate.
 fn led_to(url: &str, authority: &str) -> Option<String> {
     let (origin, rest) = url.split_once("/#")?;
     Link::parse(origin)?.authority.parse::<SocketAddr>().ok()?;
@@ -120,7 +120,8 @@ async fn accept(listener: &TcpListener, server: &Server) {
     }
 }
 
-/// Errors are dropped: a browser abandons connections all the time, and it alone is concerned.
+/// Serves one connection. Errors are ignored: browsers drop connections all the time, and that
+/// affects nobody else.
 async fn serve(stream: TcpStream, server: &Server) {
     drop(stream.set_nodelay(true));
     let service =

@@ -13,8 +13,8 @@ use futures_util::future::BoxFuture;
 use hyper::{Method, Request, StatusCode};
 use shoal_wire::v1::limit::Limit;
 
-/// Answers one request of a browser. `connect` leads to the API with that browser's login, if it
-/// has one.
+/// Handles one request from a browser. `connect` opens an API connection with that browser's login,
+/// if it has one.
 pub fn serve_page(
     files: PageFiles,
     request: Request<Body>,

@@ -1,5 +1,4 @@
-//! What the server answers to a browser that has logged in. `shoal ui` and the access port share
-//! it.
+//! The endpoints for a browser that has logged in. `shoal ui` and the access port share them.
 
 use super::answer::{self, Answer, Failure};
 use super::socket::{SocketBackend, Sockets};
@@ -24,10 +23,11 @@ use tokio::sync::Semaphore;
 const EDIT_BYTES_MAX: usize = 2 * shoal_compose::FILE_BYTES_MAX;
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);
 
-/// Compose files that `shoal ui` works on at a time. A large one takes seconds and much memory.
+/// Limits how many Compose files `shoal ui` processes concurrently. A large one takes seconds and a
+/// lot of memory.
 static EDITS: Semaphore = Semaphore::const_new(2);
 
-/// The way from a browser to the daemon.
+/// Routes a browser's requests to the daemon.
 pub(super) struct Routes {
     client: Client,
     session: Session,
@@ -41,7 +41,7 @@ pub(super) struct Session {
     pub(super) context: String,
     pub(super) host: String,
     pub(super) read_only: bool,
-    /// How a command line for the same daemon begins.
+    /// The start of a command line that addresses the same daemon.
     pub(super) command: String,
 }
 
@@ -80,7 +80,8 @@ impl Routes {
         }
     }
 
-    /// The work has a process or a thread of its own, because the calling one also carries streams.
+    /// Handles an edit in a separate process or thread, because the calling thread also serves
+    /// streams.
     async fn edit(&self, name: String, request: Request<Body>) -> Result<Answer, Failure> {
         let body = read_body(request, EDIT_BYTES_MAX).boxed();
         if self.client.dialer.is_in_daemon() {
@@ -99,8 +100,8 @@ impl Routes {
     }
 }
 
-/// Whether a path of Docker's API is about what one engine holds. That is always the engine of the
-/// context's machine.
+/// Whether a Docker API path is about the objects of a single engine. Such requests always go to
+/// the context's machine.
 fn is_of_machine(target: &str) -> bool {
     let mut segments = target.split(['/', '?']);
     let is_version = |segment: &&str| segment.starts_with("v1.");
@@ -111,8 +112,8 @@ fn is_of_machine(target: &str) -> bool {
     )
 }
 
-/// Copies headers by name. So the page can't lift its limit, and a daemon can neither redirect it
-/// nor set a cookie.
+/// Forwards a request, copying only an allowlist of headers. So the page can't remove its limit,
+/// and a daemon can neither redirect the page nor set a cookie.
 async fn forward(mut call: Call, request: Request<Body>) -> crate::error::Result<Answer> {
     let (head, body) = request.into_parts();
     if let Some(kind) = head.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()) {

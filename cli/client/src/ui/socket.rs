@@ -22,10 +22,10 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep_until, timeout};
 
 const SOCKETS_MAX: usize = 128;
-/// Output is gathered for this long after each message. A page pays for each message, and a log has
-/// one per line.
+/// Output is batched for this long after each message. Each message has a cost for the page, and a
+/// log would otherwise produce one per line.
 const MESSAGE_PERIOD: Duration = Duration::from_millis(10);
-/// With this much gathered, no more is read until it is sent.
+/// Once this much output is buffered, reading pauses until it is sent.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 /// The longest wait for the browser's answer to a close.
 const CLOSE_TIME_MAX: Duration = Duration::from_secs(5);
@@ -57,8 +57,8 @@ impl Sockets {
         Self(Arc::new(Semaphore::new(SOCKETS_MAX)))
     }
 
-    /// Accepts before the daemon is asked, because a browser does not tell the page why a handshake
-    /// has failed.
+    /// Accepts the WebSocket before contacting the daemon, because a browser does not tell the page
+    /// why a handshake failed.
     pub(super) fn accept(
         &self,
         request: Request<Body>,
@@ -109,7 +109,8 @@ impl Socket {
         }
     }
 
-    /// Returns the exit code. If the page has gone, nobody learns of the result.
+    /// Relays the streams, and returns the exit code. If the page has disconnected, the result is
+    /// not reported to anyone.
     async fn relay(&mut self, mut opening: Opening) -> Result<Option<i32>, Failure> {
         let mut early = Vec::new();
         let SocketBackend { mut output, input, exit_code } = loop {
@@ -133,7 +134,7 @@ impl Socket {
                 },
                 () = sleep_until(due), if !gathered.is_empty() => {
                     self.frames.send(&std::mem::take(&mut gathered));
-                    // A page that does not keep up slows the daemon's stream down, and fills no
+                    // Backpressure: a slow page slows down the daemon's stream, instead of filling
                     // memory here.
                     if self.flush().await.is_none() {
                         return Ok(None);
@@ -157,7 +158,7 @@ impl Socket {
         self.frames.send_text(&serde_json::to_string(notice).unwrap_or_default());
     }
 
-    /// `None` if the page has gone. Nothing is lost if the future is dropped.
+    /// Sends the queued data. Returns `None` if the page has disconnected. It is cancel-safe.
     async fn flush(&mut self) -> Option<()> {
         self.io.write_all_buf(&mut self.frames.unsent).await.ok()
     }
@@ -172,13 +173,15 @@ impl Socket {
     }
 }
 
-/// Never waits, since a program may read its input only after its output was taken.
+/// Forwards input without blocking, because a program may not read its input until its output has
+/// been consumed.
 fn pass_on(input: Option<&mpsc::Sender<Bytes>>, data: Vec<u8>) -> Result<(), Failure> {
     match input.filter(|_| !data.is_empty()).map(|input| input.try_send(data.into())) {
         Some(Err(mpsc::error::TrySendError::Full(_))) => {
             Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "the program does not read its input"))
         }
-        // A program that has ended takes no input, and the end of its output follows.
+        // A program that has exited accepts no input. That is not an error, because the end of its
+        // output will follow.
         _ => Ok(()),
     }
 }

@@ -24,10 +24,10 @@ use tokio_util::io::{ReaderStream, StreamReader};
 
 const SHELL: [&str; 3] = ["sh", "-c", "command -v bash >/dev/null && exec bash; exec sh"];
 /// Ctrl-U and Ctrl-D. An exec outlives its client, so each closed tab would leave a shell behind.
-/// These keys end an idle one, and do not interrupt a command that is at work.
+/// These keys exit an idle shell, but do not interrupt a running command.
 const LEAVE: &[u8] = b"\x15\x04";
 const LINE_BYTES_MAX: usize = 1 << 20;
-/// Messages of the page that wait for the program.
+/// Maximum number of input messages from the page that are queued for the program.
 const INPUT_CAPACITY: usize = 256;
 
 #[derive(Deserialize)]
@@ -88,7 +88,7 @@ pub(super) async fn open(client: Client, query: String) -> Result<SocketBackend,
     let (output, keyboard) = tokio::io::split(program.terminal);
     let (input, lines) = mpsc::channel(INPUT_CAPACITY);
     let typing = shoal_spawn::spawn(type_in(program.client, program.path, lines, keyboard));
-    // While the page is there, typing ends only at a line that makes no sense.
+    // While the page is connected, `typing` ends only on a malformed line.
     let output = ReaderStream::new(output).take_until(typing).boxed();
     Ok(SocketBackend { output, input: Some(input), exit_code: program.exit_code })
 }
@@ -128,7 +128,7 @@ async fn start_one_off(client: Client, id: String) -> Result<Program, Failure> {
         return Err(Failure::invalid(format!("cannot start the one-off task: {why}")));
     };
     let client = client.of_task(&id, Purpose::Attach);
-    // The start comes last, so that neither the first output nor an early end is missed.
+    // Start the container last, so that neither its first output nor an early exit is missed.
     let streams = ["stream", "stdin", "stdout", "stderr"].map(|name| (name, true));
     let attach = client.post(&["containers", &container, "attach"]).query(&streams);
     let terminal = attach.upgrade().await?;
@@ -139,7 +139,7 @@ async fn start_one_off(client: Client, id: String) -> Result<Program, Failure> {
     Ok(Program { client, path: ("containers", container), terminal, exit_code })
 }
 
-/// Passes the lines of the page on, until it has gone.
+/// Forwards the page's input lines until the page disconnects.
 async fn type_in(
     client: Client,
     (kind, id): (&'static str, String),
@@ -149,8 +149,8 @@ async fn type_in(
     let bytes = stream::poll_fn(move |context| input.poll_recv(context)).map(io::Result::Ok);
     let codec = LinesCodec::new_with_max_length(LINE_BYTES_MAX);
     let mut lines = FramedRead::new(StreamReader::new(bytes), codec);
-    // Everything here fails if the program has just ended. The end of its output tells the page of
-    // that.
+    // Every call here fails if the program has just exited. The page learns of the exit from the
+    // end of the output.
     while let Some(Ok(line)) = lines.next().await
         && let Ok(line) = serde_json::from_str(&line)
     {

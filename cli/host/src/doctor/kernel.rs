@@ -25,7 +25,7 @@ const MODULES: [(&str, &str); 12] = [
     ("nft_numgen", "NFT_NUMGEN"),
     ("nft_hash", "NFT_HASH"),
 ];
-/// The controllers behind the limits that most containers have.
+/// The cgroup controllers needed for the most common container limits.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 const OTHER_KERNEL: &str = "install your distribution's standard kernel, and reboot";
 
@@ -75,7 +75,7 @@ fn modules(root: &Path, release: &str) -> Finding {
     if missing.is_empty() {
         return wireguard(root, has("wireguard", "WIREGUARD"));
     }
-    // If this is a container, its host may still load them on demand.
+    // If this is a container, its host may still load the missing modules on demand.
     if listed.is_none() && missing.iter().all(|(_, option)| is_set(option, "m")) {
         return Check::Modules.warning(
             format!("{names} are not loaded, and `/lib/modules/{release}` is missing"),

@@ -71,8 +71,8 @@ pub(super) fn clock() -> Finding {
     Check::Clock.warning(message, SET_CLOCK)
 }
 
-/// Checks that the ports which a node needs are free. On a member, only the probe port is checked,
-/// because Shoal already holds the configurable ones, even while the daemon is stopped.
+/// Checks that the ports which a node needs are free. On a cluster member, only the probe port is
+/// checked, because Shoal keeps the configurable ports bound, even while the daemon is stopped.
 pub(super) fn ports(setup: &DaemonSetup) -> Vec<Finding> {
     let of_probes = probe_port(setup);
     if setup.is_member {
@@ -93,8 +93,8 @@ pub(super) fn ports(setup: &DaemonSetup) -> Vec<Finding> {
     Check::Ports.ok_unless(taken.chain(of_probes).collect(), format!("UDP {all} are free"))
 }
 
-/// Whether a program has the port of the probes at all addresses, as a second WireGuard interface
-/// often does.
+/// Checks whether another program has bound the probe port on all addresses, as a second WireGuard
+/// interface often does.
 fn probe_port(setup: &DaemonSetup) -> Option<Finding> {
     // Try the port at a loopback address. A node binds it only at its mesh address, so Shoal's own
     // socket does not conflict there.
@@ -132,8 +132,8 @@ pub(super) fn docker(setup: &DaemonSetup) -> Finding {
     }
 }
 
-/// The programs that only some uses of volumes need. Their lack is no problem before such a use,
-/// which then names it.
+/// Checks for the programs that only some volume features need. A missing program is not a problem
+/// until such a feature is used, and the feature then reports it.
 pub(super) fn programs() -> Finding {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let state = |program: &str, package: &str, purpose: &str| {
@@ -148,7 +148,7 @@ pub(super) fn programs() -> Finding {
     Check::Programs.ok(states.join("; "))
 }
 
-/// The certificate of this node, if it is one.
+/// Checks the node certificate, if this machine is a node.
 pub(super) fn certificate(setup: &DaemonSetup, now: Timestamp) -> Option<Finding> {
     let files = IdentityFiles::new(setup.data_root.join("certs"));
     if !setup.is_member {

@@ -14,8 +14,8 @@ pub struct DaemonSetup {
     pub disk_shortage: Option<DiskShortage>,
     /// Whether a daemon has ever run on the data root.
     pub has_run: bool,
-    /// Whether the data root belongs to a member of a cluster. This and `has_run` are true if it is
-    /// closed to this user.
+    /// Whether the data root belongs to a cluster member. This and `has_run` are true if this user
+    /// can't read the data root.
     pub is_member: bool,
     /// The UDP ports that a new member would use, each with the setting that chooses it.
     pub ports: [(&'static str, SocketAddr); 3],

@@ -39,8 +39,8 @@ impl Changes {
     }
 }
 
-// Output that nobody reads any more, as when ssh has lost its connection, must not stop the work
-// halfway.
+// Prints a line, and ignores errors. A closed output, as when ssh has lost its connection, must not
+// stop the work halfway.
 fn say(line: impl Display) {
     drop(writeln!(std::io::stdout(), "{line}"));
 }

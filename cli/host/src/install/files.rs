@@ -23,7 +23,7 @@ const NETWORKD: [(&str, &str); 3] = [
     ("lib/systemd/networkd.conf.d/shoal.conf", packaging!("networkd.conf")),
 ];
 
-/// A file as it should be.
+/// A file to install, with its expected content.
 pub(super) struct File {
     pub(super) path: PathBuf,
     content: Vec<u8>,
@@ -83,7 +83,8 @@ impl Layout {
         UNITS.map(|(path, text)| self.file(self.prefix.join(path), text)).into()
     }
 
-    /// These keep systemd-networkd and NetworkManager away from Shoal's links.
+    /// Returns the files that stop systemd-networkd and NetworkManager from managing Shoal's
+    /// network interfaces.
     pub(super) fn network_settings(&self) -> Vec<File> {
         let mut files =
             Vec::from(NETWORKD.map(|(path, text)| self.file(self.prefix.join(path), text)));
@@ -110,7 +111,7 @@ impl Layout {
         Ok(files)
     }
 
-    /// The completions and manual pages that are there, of whichever version.
+    /// Returns the installed completions and manual pages, of any version.
     pub(super) fn installed_help(&self) -> Vec<PathBuf> {
         let is_ours =
             |name: &str| name == "shoal.1" || (name.starts_with("shoal-") && name.ends_with(".1"));

@@ -50,7 +50,7 @@ pub(crate) async fn uninstall(args: &UninstallArgs, setup: &DaemonSetup) -> Resu
     Ok(())
 }
 
-/// Ends all that runs, and removes what Shoal has made in the kernel.
+/// Stops everything that is running, and removes what Shoal has created in the kernel.
 async fn stop(changes: &mut Changes, data_root: &Path) -> Result<()> {
     let unit = Unit::of(UNIT)?;
     if unit.is_enabled {
@@ -59,7 +59,7 @@ async fn stop(changes: &mut Changes, data_root: &Path) -> Result<()> {
     if !unit.is_stopped {
         changes.make(format!("stop {UNIT}, once clients use other nodes"), stop_daemon)?;
     }
-    // The run root goes last, so it marks work that an earlier run has left.
+    // The run root is removed last, so if it exists, there may be work left from an earlier run.
     if Path::new(RUN_ROOT).exists() {
         let stop = || system::run(&[OWN_BINARY, "daemon", "--stop-containers"]);
         changes.make("stop the containers", stop)?;
@@ -72,8 +72,8 @@ async fn stop(changes: &mut Changes, data_root: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Stops the daemon as the machine's shutdown does, with `SIGPWR` first. The daemon takes a plain
-/// stop for a restart, and would leave the node in service.
+/// Stops the daemon as a machine shutdown does, by sending `SIGPWR` first. The daemon treats a
+/// plain stop as a restart, and would leave the node in service.
 fn stop_daemon() -> Result<()> {
     let announce = ["systemctl", "kill", "--kill-who=main", "--signal=SIGPWR", UNIT];
     // An error is ignored: the signal fails if the daemon is between two starts, and then there is
@@ -101,7 +101,8 @@ fn purge(changes: &mut Changes, data_root: &Path) -> Result<()> {
     }
     let chosen = std::fs::canonicalize(data_root).ok().filter(|_| is_chosen);
     for path in [DATA_ROOT, SETTINGS] {
-        // The chosen directory may lie below this one, or this one may be a link into it.
+        // The user's chosen data directory may be inside this directory, or this directory may be a
+        // symlink into it.
         let overlaps = match (&chosen, std::fs::canonicalize(path)) {
             (Some(chosen), Ok(dir)) => chosen.starts_with(&dir) || dir.starts_with(chosen),
             _ => false,
@@ -141,7 +142,8 @@ fn remove_files(changes: &mut Changes, layout: &Layout) -> Result<()> {
     remove_each(changes, left.into_iter().chain([binary])).map(drop)
 }
 
-/// The `docker` that `shoal machine` has put here, unless another program has taken its place.
+/// Returns the path of the `docker` stand-in that `shoal machine` installed, unless another program
+/// has replaced it.
 fn docker_stand_in() -> Option<PathBuf> {
     let content = std::fs::read(DOCKER_STAND_IN_PATH).ok()?;
     (content == DOCKER_STAND_IN.as_bytes()).then(|| DOCKER_STAND_IN_PATH.into())

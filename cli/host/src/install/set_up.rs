@@ -34,8 +34,8 @@ pub(crate) fn install(args: &InstallArgs, grammar: clap::Command) -> Result<()> 
         changes.make("reload systemd", || system::run(&["systemctl", "daemon-reload"]))?;
     }
     if !args.dry_run && !unit.is_active {
-        // These fail where the network manager is absent or does not run, and it then reads the
-        // files when it starts.
+        // These commands fail if the network manager is absent or not running. That is fine,
+        // because it reads the files when it starts.
         drop(system::run(&["networkctl", "reload"]));
         drop(system::run(&["nmcli", "general", "reload", "conf"]));
     }
@@ -76,7 +76,7 @@ fn set_up_group(changes: &mut Changes, user: Option<&str>) -> Result<bool> {
     Ok(is_new)
 }
 
-/// Which of the files that the daemon depends on were not current.
+/// Which of the files that the daemon depends on had to be updated.
 #[derive(Default)]
 struct Written {
     binary: bool,
@@ -108,7 +108,7 @@ fn write_files(changes: &mut Changes, layout: &Layout, grammar: clap::Command) -
     Ok(written)
 }
 
-/// Returns whether any file was not current.
+/// Writes the files that are out of date, and returns whether there were any.
 fn write_each(changes: &mut Changes, files: &[File], mode: u32) -> Result<bool> {
     let outdated: Vec<_> = files.iter().filter(|file| !file.is_current()).collect();
     for file in &outdated {
@@ -121,7 +121,8 @@ fn write_each(changes: &mut Changes, files: &[File], mode: u32) -> Result<bool> 
 /// Returns when the daemon serves its socket.
 fn restart() -> Result<()> {
     system::run(&["timeout", START_SECONDS_MAX, "systemctl", "restart", UNIT]).map_err(|error| {
-        // `--unit` would add systemd's own lines, which push the daemon's reason out.
+        // `--unit` would include systemd's own messages, which would push the daemon's error out of
+        // the excerpt.
         let own = format!("_SYSTEMD_UNIT={UNIT}");
         let log = system::output(&["journalctl", &own, "--lines=6", "--output=cat"]);
         CliError::Refused(format!(

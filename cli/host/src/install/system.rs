@@ -13,7 +13,7 @@ pub(super) const GROUP: &str = "shoal";
 pub(super) const OWN_BINARY: &str = "/proc/self/exe";
 const LOCK: &str = "/run/shoal-install.lock";
 
-/// The right to change the installation, until it is dropped.
+/// An exclusive lock on the installation, released when dropped.
 pub(super) struct Installation {
     /// The files belong to the package manager.
     pub(super) is_packaged: bool,
@@ -21,7 +21,8 @@ pub(super) struct Installation {
 }
 
 impl Installation {
-    /// Waits for another run to end: one that has lost its ssh connection carries on.
+    /// Takes the lock, waiting for any other run to finish. A run continues even after it has lost
+    /// its ssh connection.
     pub(super) fn lock() -> Result<Self> {
         if !nix::unistd::geteuid().is_root() {
             return Err(CliError::refused("only root can do this: run the command with `sudo`"));
@@ -94,7 +95,8 @@ pub(super) fn run(words: &[&str]) -> Result<()> {
     output(words).map(drop)
 }
 
-/// Runs a program, which is the first of `words`. If it fails, the error quotes it.
+/// Runs a program, which is the first of `words`. If it fails, the error includes the program's
+/// message.
 pub(super) fn output(words: &[&str]) -> Result<String> {
     let line = words.join(" ");
     let mut command = Command::new(words.first().copied().unwrap_or_default());

@@ -34,8 +34,8 @@ struct IndexEntry {
     annotations: Option<BTreeMap<String, String>>,
 }
 
-/// The digest of the image with this tag in an OCI layout. Without a tag: of its only image, or of
-/// `latest`.
+/// Returns the digest of the image with this tag in an OCI layout. Without a tag, returns the
+/// digest of the only image, or else of `latest`.
 pub fn top_of(dir: &Path, tag: Option<&str>) -> Option<String> {
     let index = Root::open(dir).ok()?.read(Path::new("index.json"), DOCUMENT_BYTES_MAX).ok()??;
     let Index { manifests, .. } = serde_json::from_slice(&index).ok()?;
@@ -71,7 +71,8 @@ async fn is_intact(dir: &Path, path: &Path, digest: &Digest) -> bool {
     matches!(shoal_spawn::spawn_blocking(hash).await, Ok(Ok(found)) if found == *digest)
 }
 
-/// Makes the directories above a blob. A link among them would lead the write out of the layout.
+/// Creates a blob's parent directories. A symlink among them would redirect the write outside the
+/// layout.
 async fn make_parents(dir: &Path, path: &Path) -> Result<()> {
     let mut parent = dir.to_owned();
     for name in path.with_file_name("").iter() {
@@ -117,7 +118,8 @@ pub(super) async fn serve_write(dir: PathBuf, mut call: Call) -> Result<()> {
     call.output.send(()).await
 }
 
-/// Names the top blob, once the names of all blobs are on the disk. Blocks.
+/// Writes the index that points to the top-level blob, after syncing the directory entries of all
+/// blobs. Blocks.
 fn write_index(dir: &Path, digest: &Digest, size: u64) -> io::Result<()> {
     let blobs = dir.join("blobs");
     sync_dir(&blobs.join(digest.algorithm().name()))?;
@@ -141,7 +143,7 @@ fn write_index(dir: &Path, digest: &Digest, size: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Answers all messages but the last, and returns the bytes of the blob.
+/// Receives a blob, and returns its size. Replies to every message except the last.
 async fn receive(
     call: &mut Call,
     mut next: WriteRequest,

@@ -29,9 +29,9 @@ type Chunks = BoxStream<'static, io::Result<Bytes>>;
 pub struct SessionOffer {
     /// The sockets of ssh agents, by id.
     pub agents: BTreeMap<String, PathBuf>,
-    /// Archives by what follows `UPLOAD_URL` in their URLs. Each can be fetched once.
+    /// The archives, keyed by the part of their URL after `UPLOAD_URL`. Each can be fetched once.
     pub uploads: BTreeMap<String, Chunks>,
-    /// Each takes the file of the output with that number.
+    /// The channels that receive the output files, keyed by output number.
     pub outputs: BTreeMap<String, mpsc::Sender<io::Result<Bytes>>>,
     /// OCI layouts that the build may read, by id.
     pub readable: BTreeMap<String, PathBuf>,

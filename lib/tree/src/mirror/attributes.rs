@@ -1,4 +1,4 @@
-//! What a file has apart from its content and its names.
+//! File metadata: everything except a file's content and names.
 
 use super::files::{invalid, unsupported};
 use crate::tarball::Pairs;
@@ -23,7 +23,7 @@ const TRAVELLING: [&[u8]; 5] =
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) struct Attributes {
-    /// Includes the kind of the file.
+    /// The mode, including the file type bits.
     pub(super) mode: u32,
     pub(super) uid: u32,
     pub(super) gid: u32,
@@ -93,7 +93,8 @@ fn travels(name: &[u8]) -> bool {
     TRAVELLING.iter().any(|start| name.starts_with(start)) && !name.starts_with(b"trusted.SGI_")
 }
 
-/// This path leads to the file itself, even if that is a link or a device, and opens nothing.
+/// Returns a path that refers to the file itself, even if it is a link or a device, without opening
+/// it.
 fn c_path(node: &Node) -> io::Result<CString> {
     Ok(CString::new(node.by_descriptor().into_os_string().into_encoded_bytes())?)
 }

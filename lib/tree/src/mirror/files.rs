@@ -1,4 +1,4 @@
-//! The ways in which both sides touch their trees.
+//! File system helpers used by both the source and the destination.
 
 use crate::walk::Node;
 use nix::errno::Errno;
@@ -11,12 +11,12 @@ use std::os::unix::ffi::OsStringExt as _;
 
 /// The maximum depth of nested directories, not counting the root.
 pub(super) const DEPTH_MAX: usize = 256;
-/// Memory for the names in all directories from the root down to the present one.
+/// Memory limit for the names in all directories from the root down to the current one.
 pub(super) const NAMES_BYTES_MAX: usize = 256 << 20;
 const NAME_BYTES_MAX: usize = 255;
 const SHOWN_PATH_CHARS_MAX: usize = 300;
 
-/// Fails unless `name` is one component of a path that leads downwards.
+/// Fails unless `name` is a single path component that refers to a child of its directory.
 pub(super) fn check_name(name: &[u8]) -> io::Result<()> {
     let is_special = matches!(name, b"" | b"." | b"..");
     if is_special || name.len() > NAME_BYTES_MAX || name.contains(&b'/') || name.contains(&0) {
@@ -39,7 +39,7 @@ pub(super) fn child(dir: &Node, name: &[u8]) -> io::Result<Option<Node>> {
     }
 }
 
-/// The names in a directory, sorted. Their memory is taken from `space`.
+/// Returns the sorted names in a directory, and subtracts their memory from `space`.
 pub(super) fn names(dir: &Node, space: &mut usize) -> io::Result<Vec<Vec<u8>>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir.by_descriptor())? {
@@ -54,13 +54,13 @@ pub(super) fn names(dir: &Node, space: &mut usize) -> io::Result<Vec<Vec<u8>>> {
     Ok(names)
 }
 
-/// The first offset from `from` on that is not in a hole.
+/// Returns the first offset at or after `from` that is not in a hole.
 pub(super) fn next_data(file: &File, from: u64) -> io::Result<Option<u64>> {
     seek(file, from, Whence::SeekData)
 }
 
-/// The first offset from `from` on that is in a hole or at the end; `None` if the file ends
-/// earlier.
+/// Returns the first offset at or after `from` that is in a hole or at the end of the file. Returns
+/// `None` if the file ends before `from`.
 pub(super) fn next_hole(file: &File, from: u64) -> io::Result<Option<u64>> {
     seek(file, from, Whence::SeekHole)
 }
@@ -72,7 +72,7 @@ fn seek(file: &File, from: u64, whence: Whence) -> io::Result<Option<u64>> {
     }
 }
 
-/// The error for a peer that breaks the rules.
+/// Creates the error for a peer that violates the protocol.
 pub(super) fn invalid(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason)
 }
@@ -82,7 +82,7 @@ pub(super) fn unsupported(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, reason)
 }
 
-/// Names the file in an error, and keeps its kind.
+/// Adds the file's path to an error, preserving the error kind.
 pub(super) fn about(path: &[u8], err: &io::Error) -> io::Error {
     let path = printable(&String::from_utf8_lossy(path), SHOWN_PATH_CHARS_MAX);
     let kind = if crate::disk::is_disk_full(err) { io::ErrorKind::StorageFull } else { err.kind() };

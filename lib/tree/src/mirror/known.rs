@@ -1,20 +1,22 @@
 //! What the source's side knows about the destination.
 //!
-//! All of it is an optimisation: a file that is not known is copied anew. Of the names of one file
-//! in the destination at most one is known, so a change in place never alters another known file.
+//! This is only an optimisation: a file that is not recorded here is copied again in full. If a
+//! destination file has several hard links, at most one of them is recorded, so an in-place change
+//! never alters another recorded file.
 
 use super::step::Digest;
 use nix::sys::stat::FileStat;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-/// Memory for what one pass learns. It lasts for a million files, or for 500 GiB.
+/// Memory limit for what one pass records. It is enough for a million files, or for 500 GiB of
+/// content.
 const KNOWN_BYTES_MAX: usize = 256 << 20;
-/// The memory of a name in a map, on top of its text.
+/// The memory overhead of a map entry, in addition to the name itself.
 const ENTRY_BYTES: usize = 192;
-/// A file's change time proves nothing while it is younger than this. The kernel's clock for files
-/// is coarse, some file systems count in seconds, and a write sets the time before it changes the
-/// data.
+/// A file's change time (ctime) is only trusted once it is at least this old. The kernel's clock
+/// for files is coarse, some file systems store whole seconds, and a write updates the time before
+/// it changes the data.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
 
 pub(super) type Directory = BTreeMap<Vec<u8>, Known>;
@@ -26,13 +28,13 @@ pub(super) enum Known {
         /// The destination's file equals the source's for as long as the source's file has this
         /// `Stamp`.
         stamp: Option<Stamp>,
-        /// Pieces that the destination's file has, sorted.
+        /// The sorted digests of the chunks in the destination file.
         pieces: Vec<Digest>,
     },
 }
 
-/// Tells the versions of a file apart. Unlike the modification time, a task can't set the change
-/// time.
+/// Identifies a version of a file. It relies on the change time, which a task can't set, unlike the
+/// modification time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stamp {
     inode: (u64, u64),
@@ -78,7 +80,7 @@ impl Space {
     }
 }
 
-/// Brings a file's pieces into the form that is remembered.
+/// Converts a file's chunk digests to the sorted form in which they are stored.
 pub(super) fn sorted(mut pieces: Vec<Digest>) -> Vec<Digest> {
     pieces.sort_unstable();
     pieces.shrink_to_fit();

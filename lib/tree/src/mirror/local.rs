@@ -1,5 +1,5 @@
-//! Passes between two directories of this machine. Bytes are compared directly, which is quicker
-//! than any digest.
+//! Copy passes between two directories on this machine. Bytes are compared directly, which is
+//! faster than hashing them.
 
 use super::known::Directory;
 use super::pass::{Limits, Pass, Summary};
@@ -26,7 +26,7 @@ impl Local {
         Self { from, to, is_durable: true, known: Directory::new() }
     }
 
-    /// For a copy that need not survive a power cut, and so is never synced.
+    /// Creates a copy that need not survive a power failure, and so is never synced.
     pub fn scratch(from: PathBuf, to: PathBuf) -> Self {
         Self { is_durable: false, ..Self::new(from, to) }
     }

@@ -1,17 +1,17 @@
-//! Makes one tree equal to another that a hostile task changes meanwhile, on this machine
+//! Mirrors a directory tree while an untrusted task may be changing it, either on this machine
 //! ([`Local`]) or over a stream ([`Sender`], [`Receiver`]).
 //!
-//! The work is done in passes. Early ones carry the bulk while the task runs. The last one needs a
-//! tree that stands still, is exact, and reads only the files that have changed since the pass
-//! before. Owners, modes, modification times, hard links, holes, special files and extended
-//! attributes arrive, those of the root too.
+//! The work is done in passes. Early passes copy most of the data while the task runs. The last
+//! pass requires that the source no longer changes. It produces an exact copy, and reads only the
+//! files that changed since the previous pass. Owners, modes, modification times, hard links,
+//! holes, special files and extended attributes are preserved, including those of the root.
 //!
 //! No link is ever followed and no mount is entered, on either side. Nobody else may write to the
 //! destination.
 //!
-//! A caller can act on these kinds of error: `TimedOut` for the deadline, `StorageFull`,
-//! `Unsupported` for a tree that no pass can copy, and `InvalidData` for a peer that breaks the
-//! rules. After any error the destination is incomplete, and the next pass repairs it.
+//! A caller can act on these error kinds: `TimedOut` for the deadline, `StorageFull`, `Unsupported`
+//! for a tree that no pass can copy, and `InvalidData` for a peer that violates the protocol. After
+//! any error the destination is incomplete, and the next pass repairs it.
 
 mod attributes;
 mod files;

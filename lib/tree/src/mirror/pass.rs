@@ -1,13 +1,13 @@
-//! What a caller says about a pass, and learns from it.
+//! The parameters and the result of a copy pass.
 
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Making a file costs about as much time and space as this many bytes in it.
+/// Creating a file costs about as much time and space as writing this many bytes.
 pub(super) const ENTRY_WEIGHT_BYTES: u64 = 16 << 10;
-/// A pass with less work than this is too short to be worth improving on.
+/// If a pass does less work than this, another early pass is not worthwhile.
 const SETTLED_BYTES: u64 = 1 << 20;
 
 /// What a pass may assume about its source.
@@ -20,7 +20,7 @@ pub enum Pass {
     Last,
 }
 
-/// When a pass gives up. The default is never.
+/// The limits at which a pass is aborted. By default there are none.
 #[derive(Debug, Clone, Default)]
 pub struct Limits {
     pub cancel: CancellationToken,
@@ -34,7 +34,7 @@ pub struct Limits {
 pub struct Summary {
     /// Names of any kind.
     pub entries: u64,
-    /// Files that the pass had to look into.
+    /// The number of files that the pass had to examine.
     pub changed_entries: u64,
     pub read_bytes: u64,
     /// Content that the destination did not have. Blocks that are shared by reflink don't count.
@@ -54,7 +54,7 @@ impl Limits {
 }
 
 impl Summary {
-    /// Whether one more early pass would hardly shorten the last one.
+    /// Whether another early pass would barely shorten the final pass.
     pub fn is_settled(&self, previous: &Self) -> bool {
         let work =
             |it: &Self| it.read_bytes + it.sent_bytes + it.changed_entries * ENTRY_WEIGHT_BYTES;

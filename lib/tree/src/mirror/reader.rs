@@ -1,16 +1,17 @@
-//! Turns a tree into steps, and leaves out what the destination is known to have.
+//! Converts a tree into a sequence of steps for the writer, omitting what the destination is known
+//! to have.
 //!
 //! A file is skipped only if its [`Stamp`] is the one that an earlier pass saw *before* it read the
 //! file. That is sound if every change which that read could have missed changes the `Stamp`:
 //!
-//! * A write sets the change time first. One that had begun before the `Stamp` was taken holds the
-//!   inode's lock, for which the search for holes or the read itself waits. Direct I/O without that
-//!   lock has ended once the `Stamp` is settled.
-//! * A write through a shared mapping sets the time only when it faults, and a dirty page does not
-//!   fault. So the file's pages are written back between taking the `Stamp` and the read, which
-//!   protects them again.
-//! * On other file systems than [`STAMPED`], such as tmpfs, that protects nothing. There each pass
-//!   reads every file.
+//! * A write sets the change time first. A write that started before the `Stamp` was taken holds
+//!   the inode's lock, and either the search for holes or the read itself waits for that lock.
+//!   Direct I/O that doesn't take the lock has finished by the time the `Stamp` is settled.
+//! * A write through a shared mapping sets the time only on a page fault, and writing to a dirty
+//!   page does not fault. So the file's pages are written back after taking the `Stamp` and before
+//!   the read, which write-protects them again.
+//! * On file systems not listed in [`STAMPED`], such as tmpfs, write-back does not write-protect
+//!   pages. On those, each pass reads every file.
 
 use super::attributes::Attributes;
 use super::files::{self, DEPTH_MAX, NAMES_BYTES_MAX, unsupported};
@@ -34,17 +35,17 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 const STAMPED: [FsType; 3] = [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC];
-/// The wait between two attempts to open a file on which a task has a lease. The kernel ends the
-/// lease in time.
+/// The delay between attempts to open a file on which a task holds a lease. The kernel eventually
+/// breaks the lease.
 const LEASE_PAUSE: Duration = Duration::from_millis(10);
 
 /// Where the steps go.
 pub(super) trait Target {
-    /// Takes any step but a piece.
+    /// Handles any step other than `Piece`.
     fn step(&mut self, step: Step) -> io::Result<()>;
 
-    /// Takes a piece of the open file. Returns whether it was missing, and its digest if that was
-    /// computed.
+    /// Handles one chunk of the open file. Returns whether the destination lacked it, and its
+    /// digest if one was computed.
     fn piece(
         &mut self,
         offset: u64,
@@ -52,13 +53,14 @@ pub(super) trait Target {
         known: &[Digest],
     ) -> io::Result<(bool, Option<Digest>)>;
 
-    /// Gives the open file the blocks of `source`, if it can. No pieces follow then.
+    /// Reflinks the blocks of `source` into the open file, if possible. In that case no chunks
+    /// follow.
     fn share(&mut self, _source: &File, _size: u64) -> io::Result<bool> {
         Ok(false)
     }
 }
 
-/// Makes one pass over `root`, and returns what is known afterwards.
+/// Runs one pass over `root`, and returns the updated knowledge of the destination.
 pub(super) fn read(
     root: &Path,
     known: Directory,
@@ -93,7 +95,7 @@ struct Reader<'a> {
     has_stamps: bool,
     /// The file that is being read.
     path: Vec<u8>,
-    /// The paths of the files with several names, by device and inode.
+    /// The first path seen for each hard-linked file, by device and inode.
     first_names: BTreeMap<(u64, u64), Vec<u8>>,
     first_names_budget: PathBudget,
     space: Space,
@@ -162,7 +164,7 @@ impl Reader<'_> {
             Some(Known::Directory(_)) | None => None,
         };
         self.summary.changed_entries += 1;
-        // The last pass is in a hurry, and would gain nothing from writing pages back.
+        // The last pass must finish quickly, and would gain nothing from writing pages back.
         let is_trusted =
             self.has_stamps && self.pass == Pass::Early && stamp.is_settled(SystemTime::now());
         let attributes = Attributes::of(node)?;
@@ -188,7 +190,7 @@ impl Reader<'_> {
         Ok(Some(Known::File { stamp: is_trusted.then_some(stamp), pieces }))
     }
 
-    /// The path under which this pass has met the file before.
+    /// Returns the path under which this pass has already seen the file, if any.
     fn first_name(&mut self, node: &Node) -> io::Result<Option<Vec<u8>>> {
         if node.stat.st_nlink < 2 {
             return Ok(None);
@@ -253,7 +255,8 @@ impl Reader<'_> {
 
 /// Unlike `fdatasync` this neither commits the journal nor flushes the disk's cache.
 fn write_back(file: &File) -> io::Result<()> {
-    // Only with all three flags does the kernel also take the pages that are being written already.
+    // Only with all three flags does the kernel also include pages whose write-back is already in
+    // progress.
     let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
         | libc::SYNC_FILE_RANGE_WRITE
         | libc::SYNC_FILE_RANGE_WAIT_AFTER;

@@ -1,10 +1,11 @@
-//! Passes over a stream, in two round trips each.
+//! Copy passes over a stream. Each pass takes two round trips.
 //!
-//! 1. The sender names the pass that it completed last. If the receiver's last pass was another, it
-//!    answers with its own tree as steps without content, so that the sender knows what is there.
-//!    The two also agree on their hash function here.
-//! 2. The sender sends its steps. The receiver reads back every piece of a changed file, sent or
-//!    not, and compares it with the sender's digest. It syncs, and confirms.
+//! 1. The sender identifies the last pass that it completed. If the receiver's last pass was a
+//!    different one, the receiver replies with a listing of its tree, as steps without content, so
+//!    that the sender knows what the destination contains. The two also negotiate the hash function
+//!    here.
+//! 2. The sender sends its steps. The receiver reads back every chunk of a changed file, whether or
+//!    not it was sent, and compares it with the sender's digest. It then syncs and confirms.
 
 use super::files::{self, DEPTH_MAX, invalid};
 use super::known::{self, Directory, Known, Space};
@@ -35,7 +36,7 @@ pub(super) struct Begin {
 pub(super) enum Answer {
     /// The destination is as the previous pass left it.
     Unchanged,
-    /// The steps of the destination follow.
+    /// A listing of the destination follows, as steps.
     Listing,
     /// The pass is verified and on the disk.
     Synced,
@@ -43,15 +44,15 @@ pub(super) enum Answer {
     Blake3,
 }
 
-/// The source's side. Keep it between passes, also if their streams differ: it knows which files
-/// need no reading.
+/// The source side. Reuse it between passes, even over different streams: it remembers which files
+/// need not be read again.
 #[derive(Debug)]
 pub struct Sender {
     root: PathBuf,
     previous: Option<(PassId, Directory)>,
 }
 
-/// The destination's side. Keep it between passes, or the next one reads all files on both sides.
+/// The destination side. Reuse it between passes, or the next pass reads all files on both sides.
 #[derive(Debug)]
 pub struct Receiver {
     root: PathBuf,
@@ -64,8 +65,8 @@ impl Sender {
         Self { root, previous: None }
     }
 
-    /// Returns once the receiver has verified and synced the pass. `limits` don't end a call that
-    /// blocks on the stream.
+    /// Runs one pass, and returns once the receiver has verified and synced it. `limits` don't
+    /// interrupt a call that is blocked on the stream.
     pub fn pass(
         &mut self,
         stream: &mut dyn Stream,
@@ -99,8 +100,8 @@ impl Sender {
 }
 
 impl Receiver {
-    /// The directory exists, and its path is trusted. Its content is used where it equals the
-    /// source's.
+    /// `root` must be an existing directory with a trusted path. Its content is reused where it
+    /// equals the source's.
     pub fn new(root: PathBuf) -> Self {
         Self { root, previous: None }
     }

@@ -3,8 +3,8 @@
 use super::attributes::Attributes;
 use serde::{Deserialize, Serialize};
 
-/// A file's content is cut at its holes and at multiples of this size. A piece travels whole or not
-/// at all.
+/// File content is split into chunks at holes and at multiples of this size. A chunk is sent whole
+/// or not at all.
 pub(super) const PIECE_BYTES_MAX: usize = 32 << 10;
 
 /// The root is open at the start, and its `Leave` is the last step. A name that no step mentions is
@@ -15,7 +15,7 @@ pub(super) enum Step {
     Leave(Attributes),
     /// The file is as the last pass left it.
     Keep(Vec<u8>),
-    /// One more name of the file at the path `first`.
+    /// Another hard link to the file at the path `first`.
     Link {
         name: Vec<u8>,
         first: Vec<u8>,
@@ -32,8 +32,8 @@ pub(super) enum Step {
         name: Vec<u8>,
         is_new: bool,
     },
-    /// Pieces come in ascending order, and what lies between them is a hole. If it `is_sent`, the
-    /// bytes follow.
+    /// A chunk of the open file. Chunks arrive in ascending order, and any gap between them is a
+    /// hole. If `is_sent` is set, the chunk's bytes follow.
     Piece {
         offset: u64,
         length: u32,
@@ -46,7 +46,7 @@ pub(super) enum Step {
     },
 }
 
-/// Stands for a piece's place and content: 128 bits, made by a [`HashFunction`].
+/// A 128-bit hash of a chunk's offset and content, computed by a [`HashFunction`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Digest(u64, u64);
 

@@ -10,10 +10,10 @@ use shoal_model::codec;
 use std::io::{self, BufReader, Read, Write};
 
 const FRAME_BYTES_MAX: usize = 2 * XATTRS_BYTES_MAX;
-/// The memory of a decoded frame, by the codec's generous estimate.
+/// Memory limit for a decoded frame, as measured by the codec's generous estimate.
 const DECODED_BYTES_MAX: usize = 16 * FRAME_BYTES_MAX;
-/// Frames wait until they stand for this many bytes. Pieces that are not sent count too, as the
-/// peer verifies them.
+/// Frames are buffered until they represent this many bytes. Chunks whose content is not sent count
+/// too, because the peer has to verify them.
 const BATCH_BYTES: usize = 256 << 10;
 
 /// A connection to the other side.
@@ -21,12 +21,12 @@ pub trait Stream: Read + Write {}
 
 impl<T: Read + Write> Stream for T {}
 
-/// The stream during one pass. The sides take turns, so reading ahead takes nothing from the next
-/// pass.
+/// The stream during one pass. The two sides take turns, so reading ahead never consumes data of
+/// the next pass.
 pub(super) struct Wire<'a> {
     stream: BufReader<&'a mut dyn Stream>,
     batch: Vec<u8>,
-    /// The bytes of the pieces that the batch only names.
+    /// Total size of the chunks that the batch refers to without including their content.
     named_bytes: usize,
     /// Whether pieces that the peer lacks are sent.
     has_content: bool,
@@ -69,7 +69,7 @@ impl<'a> Wire<'a> {
         decoded.map(|(value, _)| value).map_err(|_| invalid("a frame can't be decoded"))
     }
 
-    /// Leaves the bytes that belong to the step in `data`.
+    /// Receives one step, and stores its payload in `data`.
     pub(super) fn receive_step(&mut self, data: &mut Vec<u8>) -> io::Result<Step> {
         let step = self.receive()?;
         if let Step::Piece { length, is_sent: true, .. } = step {

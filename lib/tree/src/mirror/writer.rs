@@ -1,5 +1,5 @@
-//! Carries out steps in the destination. The steps are hostile, and so is what earlier ones have
-//! left there.
+//! Applies steps to the destination. The steps are untrusted, and so are the files that earlier
+//! steps created.
 
 use super::attributes::Attributes;
 use super::files::{self, DEPTH_MAX, NAMES_BYTES_MAX, invalid};
@@ -23,7 +23,8 @@ use std::path::Path;
 
 /// The inodes that must stay free on the destination, if the limits ask for any free space.
 const FREE_INODES_MIN: u64 = 1_024;
-/// A reflink locks the source against its writers, so a large file is shared in ranges.
+/// A reflink blocks writes to the source file while it runs, so a large file is reflinked in
+/// several ranges.
 const SHARE_BYTES_MIN: u64 = 64 << 20;
 const SHARE_RANGES_MAX: u64 = 16_384;
 
@@ -44,8 +45,8 @@ pub(super) struct Writer<'a> {
 
 struct Level {
     dir: Node,
-    /// The names that the directory had when the writer entered it, and that no [`Step`] of the
-    /// sender has reached yet. The next one is last.
+    /// The names that the directory contained when the writer entered it, and that no [`Step`] from
+    /// the sender has reached yet. In reverse order, so the next name is at the end.
     ahead: Vec<Vec<u8>>,
     /// The name in the last step.
     name: Vec<u8>,
@@ -56,7 +57,7 @@ struct OpenFile {
     file: File,
     /// The offset up to which the file has its new content.
     position: u64,
-    /// From here on the file has nothing of its earlier content.
+    /// The offset beyond which the file has none of its old content.
     old_size: u64,
     /// The file is known to have no hole from `position` up to here.
     dense_until: u64,
@@ -85,7 +86,8 @@ impl<'a> Writer<'a> {
         self.levels.iter().fold(Vec::new(), |path, level| join(&path, &level.name))
     }
 
-    /// `data` belongs to a piece that is sent. `hash` has made the digest of a piece.
+    /// Applies one step. `data` is the content of a chunk, if it was sent. `hash` is the function
+    /// that computed the chunk digests.
     pub(super) fn step(&mut self, step: Step, data: &[u8], hash: HashFunction) -> io::Result<()> {
         self.limits.check()?;
         match step {
@@ -124,15 +126,16 @@ impl<'a> Writer<'a> {
         if open.position > open.dense_until && offset < open.old_size {
             open.dense_until = files::next_hole(&open.file, offset)?.unwrap_or(0);
         }
-        // Zeros that were written must not stay a hole: they reserve space.
+        // Zeros that were explicitly written in the source must not remain a hole here, because
+        // they reserve disk space.
         if open.position <= open.dense_until && self.read(offset, data.len())? == Some(data) {
             return Ok(false);
         }
         self.write(offset, data).map(|()| true)
     }
 
-    /// Gives the open file the blocks of `source`. Returns `false` if the file system can't, or the
-    /// source has shrunk.
+    /// Reflinks the blocks of `source` into the open file. Returns `false` if the file system
+    /// doesn't support that, or the source has shrunk.
     pub(super) fn share(&mut self, source: &File, size: u64) -> io::Result<bool> {
         if !self.can_share || size == 0 {
             return Ok(false);
@@ -167,7 +170,8 @@ impl<'a> Writer<'a> {
         self.open.as_mut().ok_or_else(out_of_order)
     }
 
-    /// Removes the names before `name`, and returns whether it exists itself.
+    /// Deletes the directory's remaining entries that sort before `name`, and returns whether
+    /// `name` exists.
     fn advance(&mut self, name: &[u8]) -> io::Result<bool> {
         files::check_name(name)?;
         let level = self.levels.last_mut().filter(|level| level.name.as_slice() < name);
@@ -277,7 +281,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Makes a hole up to `offset`, and goes on behind the piece that starts there.
+    /// Makes a hole up to `offset`, and advances the position past the chunk that starts there.
     fn reach(&mut self, offset: u64, length: usize) -> io::Result<()> {
         let open = self.file()?;
         let end = offset.checked_add(length as u64).filter(|end| i64::try_from(*end).is_ok());

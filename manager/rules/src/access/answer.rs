@@ -42,7 +42,7 @@ pub(super) fn frame(
         Frame::Certificates(all) => Frame::Certificates(certificates(sight, all)),
         Frame::Restores(answer) => Frame::Restores(restores(censor, request, *answer)?.into()),
         Frame::Allowances(mut all) => {
-            // A viewer is not told where backups go.
+            // Viewers may not see backup destinations.
             let grants = sight.access.grants().iter().filter(|grant| grant.role >= Role::Deployer);
             let deployer = Access::new(sight.access.name(), Vec::from_iter(grants.cloned()));
             all.retain(|allowance| allowance.concerns(&deployer));
@@ -84,7 +84,7 @@ pub(super) fn frame(
             censor.texts(&mut review.warnings);
             Frame::Review(review)
         }
-        // These hold nothing but what the request was admitted for.
+        // These frames contain only what the request was already authorised for.
         Frame::Done
         | Frame::End
         | Frame::ServiceCreated(_)
@@ -96,7 +96,7 @@ pub(super) fn frame(
         | Frame::BackupCredentials(_)
         | Frame::BuildPlans(_)
         | Frame::AccessPort(_) => frame,
-        // Only the requests of admins have these answers.
+        // These frames are sent only in response to admin-only requests.
         Frame::Attached(_)
         | Frame::NetworkCheck(_)
         | Frame::NodeLoss(_)
@@ -114,7 +114,8 @@ pub(super) fn frame(
     })
 }
 
-/// Whether the frame is a page that has lost all of its items. It would tell that there were some.
+/// Whether the frame is a page whose items were all filtered out. Sending it would reveal that
+/// hidden items exist.
 pub(super) const fn is_emptied(frame: &ControlResponse) -> bool {
     use ControlResponse as Frame;
     match frame {
@@ -134,7 +135,7 @@ pub(super) const fn is_emptied(frame: &ControlResponse) -> bool {
     }
 }
 
-/// The event as the caller may see it. `None`: its object does not exist for the caller.
+/// Returns the event as the caller may see it, or `None` if its object is hidden from the caller.
 pub fn event(sight: Sight<'_>, event: WatchEvent) -> Option<WatchEvent> {
     let censor = Censor { sight, is_own_word: &|_| false };
     Some(match event {
@@ -149,8 +150,8 @@ pub fn event(sight: Sight<'_>, event: WatchEvent) -> Option<WatchEvent> {
         }
         WatchEvent::Volume(volume) => WatchEvent::Volume(censor.volume(*volume)?.into()),
         WatchEvent::Secret(secret) => WatchEvent::Secret(censor.secret(*secret)?.into()),
-        // A watch sends only the objects of the caller's stacks, and a removed one can't be looked
-        // up.
+        // These need no filtering: a watch sends only objects in the caller's stacks, and a removed
+        // object can't be looked up.
         WatchEvent::Reset | WatchEvent::Removed(..) | WatchEvent::Synced(_) => event,
     })
 }
@@ -159,7 +160,7 @@ fn each<T>(all: Vec<T>, shown: impl FnMut(T) -> Option<T>) -> Vec<T> {
     all.into_iter().filter_map(shown).collect()
 }
 
-/// The stack that a request is about, if its answer does not say so.
+/// Returns the stack that a request is about, for requests whose response does not include it.
 fn subject<'a>(sight: Sight<'a>, request: &'a ControlRequest) -> Option<&'a str> {
     match request {
         ControlRequest::ExplainService(request) => sight.service(request.0).ok()?.stack(),
@@ -177,7 +178,8 @@ fn certificates(sight: Sight<'_>, mut all: Vec<Certificate>) -> Vec<Certificate>
     all.into_iter().map(views::certificate).collect()
 }
 
-/// The caller goes on to read the files of a chosen backup, so that must be one of its own stack.
+/// The caller will then read the files of the chosen backup, so the backup must belong to the
+/// caller's stack.
 fn restores(
     censor: Censor<'_>,
     request: &ControlRequest,

@@ -1,5 +1,5 @@
-//! The secrets of a stack that only its backups use. Whoever reads one can erase those backups, so
-//! deployers can neither give it to a task nor change it.
+//! Protects the secrets that a stack uses only for its backups. Anyone who can read such a secret
+//! can erase those backups, so deployers can neither mount it in a task nor change it.
 
 use crate::Failure;
 use shoal_model::Secret;
@@ -13,15 +13,15 @@ use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::volume::Repository;
 use shoal_store::State;
 
-/// Whether the secret is out of the reach of its stack's deployers. One that an admin has given to
-/// a service is not, because they can read it there.
+/// Whether the secret is off limits to its stack's deployers. A secret that an admin has mounted in
+/// a service is not, because deployers can read it there.
 pub fn is_reserved(state: &State, secret: &Secret) -> bool {
     (secret.is_backup_key || is_set_up_by_admin(state, secret))
         && state.secret_users(secret.id).next().is_none()
 }
 
-/// Refuses a deployer's change of the stack's variables that would give such a secret new data with
-/// an admin's next deployment.
+/// Rejects a deployer's change to the stack's variables if it would change a backup secret's data
+/// at an admin's next deployment.
 pub(crate) fn check_variables(state: &State, draft: &StackVariables) -> Result<(), Failure> {
     let Some(stored) = state.variables_of(&draft.stack) else { return Ok(()) };
     let changed = stored.secrets.iter().find(|(name, pieces)| {
@@ -40,7 +40,7 @@ pub(crate) fn check_variables(state: &State, draft: &StackVariables) -> Result<(
     })
 }
 
-/// The writes that record which secrets are keys of backups now.
+/// Returns the writes that mark which secrets are currently backup keys.
 pub fn marks(state: &State) -> Vec<StoreAction> {
     let secrets = state.secrets().filter(|_| state.feature_level() >= level::V0_4);
     let new = secrets.filter(|secret| !secret.is_backup_key && is_reserved(state, secret));
@@ -57,8 +57,9 @@ pub(crate) fn repositories<'a>(state: &'a State, stack: &'a str) -> Vec<&'a Repo
     policies.filter_map(|policy| Some(&policy.backup.as_ref()?.repository)).collect()
 }
 
-/// Deployers can set backups up only at a location that an admin has allowed. There the keys are
-/// their own, until an admin deploys them.
+/// Whether an admin set up the backups that use this secret. Deployers can set up backups only at a
+/// location that an admin has allowed. At such a location the keys count as the deployers' own,
+/// until an admin deploys them.
 fn is_set_up_by_admin(state: &State, secret: &Secret) -> bool {
     let Some(stack) = secret.stack().filter(|_| secret.spec.kind == SecretKind::Secret) else {
         return false;

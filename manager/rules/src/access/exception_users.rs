@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 /// The maximum number of services that one warning names.
 const NAMES_MAX: usize = 20;
 
-/// Lists the services of `stacks` that use `entry`, can roll back to it or wait for it, unless
-/// another exception covers them.
+/// Lists the services in `stacks` whose current spec, rollback spec or pending spec uses `entry`,
+/// unless another exception covers them.
 pub(crate) fn warnings(state: &State, stacks: &StackPattern, entry: &Allowed) -> Vec<String> {
     let others = state.allowances().filter(|other| other.stacks != *stacks);
     let covering: Vec<_> = others.filter(|other| other.allowed.contains(entry)).collect();
@@ -62,7 +62,7 @@ fn list(names: &BTreeSet<&str>) -> String {
     }
 }
 
-/// The spec to which the service goes back if the last deployment of its stack does.
+/// Returns the spec that the service reverts to if its stack's last deployment is rolled back.
 fn before_deployment<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
     let members = &state.stack_by_name(service.stack()?)?.deployment.members;
     let number = members.iter().find(|member| member.id == Some(service.id))?.change?.returns_to?;

@@ -22,8 +22,8 @@ const ALLOWANCES_MAX: usize = 1_000;
 const ENTRIES_MAX: usize = 100;
 const TEXT_BYTES_MAX: usize = 1_024;
 
-/// The writes that make the change, and the warnings for the admin. `id` is that of a new
-/// exception.
+/// Returns the writes that apply the change, and warnings for the admin. `id` is used if a new
+/// exception is created.
 pub fn change(
     state: &State,
     request: &ChangeAllowance,
@@ -83,7 +83,7 @@ pub fn change(
     Ok((Vec::from_iter(action), warnings))
 }
 
-/// Whether the entry lets a stack name this secret for its backups, without reading it.
+/// Whether the entry lets a stack use this secret for its backups, without being able to read it.
 pub(crate) fn lends(entry: &Allowed, name: &str) -> bool {
     matches!(entry, Allowed::Backup { secret: Some(lent), .. } if lent == name)
 }
@@ -96,7 +96,8 @@ pub(crate) fn has_lent_keys(state: &State, entry: &Allowed, secret: &Secret) -> 
     secret.spec.kind == SecretKind::Secret && lent.is_some() && lent == keys(secret)
 }
 
-/// Names a stack's secret from which its deployers may know the keys that the entry grants.
+/// Returns a warning if a stack has a secret from which its deployers may already know the keys
+/// that the entry grants.
 fn known_keys_warning(state: &State, entry: &Allowed) -> Option<String> {
     let is_readable =
         |it: &Secret| it.stack().is_some() && !crate::access::backup_keys::is_reserved(state, it);
@@ -142,14 +143,14 @@ fn refuse_readable_keys(
     )))
 }
 
-/// Removes the entry about the same thing, and says whether there was one.
+/// Removes the entry that covers the same thing as `entry`, and returns whether there was one.
 fn take(allowed: &mut BTreeSet<Allowed>, entry: &Allowed) -> bool {
     let count = allowed.len();
     allowed.retain(|other| other.subject() != entry.subject());
     allowed.len() < count
 }
 
-/// The entry as it is stored.
+/// Validates the entry, and returns it in the form in which it is stored.
 fn checked(entry: &Allowed) -> Result<Allowed, Failure> {
     let (flag, text) = entry.subject();
     let refuse = |why: &dyn ToString| Failure::invalid(format!("`--{flag}`: {}", why.to_string()));
@@ -187,8 +188,8 @@ fn checked(entry: &Allowed) -> Result<Allowed, Failure> {
     Ok(entry.clone())
 }
 
-/// Whoever writes to a directory can replace anything below it by a link, which a bind of that path
-/// would follow.
+/// Rejects nested binds. Anyone who can write to a directory can replace a path below it with a
+/// symbolic link, which a bind mount of that path would follow.
 fn refuse_nested_bind<'a>(
     entry: &Allowed,
     mut others: impl Iterator<Item = &'a Allowed>,

@@ -13,7 +13,7 @@ use shoal_store::State;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
-/// A request that a caller who is no admin may make.
+/// An admitted request from a non-admin caller.
 #[derive(Debug)]
 pub struct Gate {
     access: Access,
@@ -29,7 +29,8 @@ impl Gate {
             Self { access: access.clone(), request: request.clone(), admitted_at: state.version() };
         match request::admit(gate.sight(state), request) {
             Ok(()) => Ok(gate),
-            // The refusal of a spec may name the object that is in its way.
+            // The error for a rejected spec may mention a conflicting object, so it must be
+            // redacted.
             Err(failure) => Err(gate.failure(state, failure)),
         }
     }
@@ -39,12 +40,13 @@ impl Gate {
         &self.access
     }
 
-    /// Whether a refusal of [`Self::open`] may only mean that an earlier attempt has succeeded.
+    /// Whether a refusal from [`Self::open`] could simply mean that an earlier attempt of this
+    /// request already succeeded.
     pub fn finds_it_done(request: &ControlRequest, refusal: &Failure) -> bool {
         request::is_removal(request) && refusal.error.code == shoal_model::rpc::ErrorCode::NotFound
     }
 
-    /// Admits the request again if its handler decides from a newer state.
+    /// Repeats the admission check if the request's handler works from a newer state.
     pub fn readmit(&self, state: &State) -> Result<(), Failure> {
         if state.version() == self.admitted_at {
             return Ok(());
@@ -96,8 +98,8 @@ impl Gate {
     }
 
     fn with_censor<T>(&self, state: &State, work: impl FnOnce(Censor<'_>) -> T) -> T {
-        // Few texts name a hidden object. JSON has the ids of the request in the form in which
-        // texts have them.
+        // Computed lazily, since few messages mention a hidden object. JSON is used because it
+        // formats the request's ids the same way as messages do.
         let written = LazyCell::new(|| serde_json::to_string(&self.request).unwrap_or_default());
         let words = LazyCell::new(|| {
             written.split(|letter| !super::texts::is_in_name(letter)).collect::<BTreeSet<&str>>()

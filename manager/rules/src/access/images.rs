@@ -1,9 +1,9 @@
-//! Which images the services of a stack may run, if whoever asks is not an admin. Pure. See
-//! docs/reference/deployer-images.md.
+//! Decides which images a stack's services may run when the caller is not an admin. Does no I/O.
+//! See docs/reference/deployer-images.md.
 //!
-//! A node runs any image that it has under a name, an id or a digest. So a service may name only
-//! what is its stack's already, what an admin has allowed, or a digest whose source the leader can
-//! confirm.
+//! A node will run any locally stored image, given its name, id or digest. So a service may refer
+//! only to an image that already belongs to its stack, one that an admin has allowed, or a digest
+//! whose source the leader can verify.
 
 use shoal_model::ServiceSpec;
 use shoal_model::access::allowance::Allowed;
@@ -15,12 +15,14 @@ use std::collections::BTreeSet;
 
 const NAME_CHARS_MAX: usize = 400;
 
-/// What must hold outside of the store before a service may run an image.
+/// A condition that must be verified outside the store before a service may run an image.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Proof {
-    /// A public registry gives the image with this digest to the caller's own credentials.
+    /// The image with this digest can be pulled from a public registry with the caller's own
+    /// credentials.
     Pullable(Reference),
-    /// The repository is allowed. The cluster or its registry has the digest in it.
+    /// The repository is allowed, so the cluster or its registry must have this digest in that
+    /// repository.
     InRepository(Reference),
 }
 
@@ -44,14 +46,14 @@ pub enum ImageRefusal {
 }
 
 impl ImageRefusal {
-    /// Whether an admin can lift it by an exception.
+    /// Whether an admin can override the refusal with an exception.
     pub(crate) const fn has_remedy(&self) -> bool {
         matches!(self, Self::Unpinned { .. } | Self::Withdrawn { .. })
     }
 }
 
-/// Checks that a service of `stack` may name `image`. The caller must also get the [`proof`] of a
-/// new spec.
+/// Checks that a service in `stack` may use `image`. For a new spec, the caller must also verify
+/// the [`proof`].
 pub(crate) fn check(state: &State, stack: &str, image: &str) -> Result<(), ImageRefusal> {
     proof(state, stack, image).map(drop)
 }
@@ -76,7 +78,7 @@ fn evaluate<'a>(
     let owner = stack_of(&name);
     let stack = stack.to_owned();
     match (owner, name.digest().is_some()) {
-        // The node checks that the digest is of an image of that stack.
+        // The node checks that the digest belongs to an image of that stack.
         (Some(owner), _) if owner == stack || is_allowed => Ok(None),
         (Some(_), _) => Err(ImageRefusal::OtherStack { image: name.familiar(), stack }),
         (None, true) if is_allowed => Ok(Some(Proof::InRepository(name))),
@@ -94,8 +96,8 @@ pub(crate) fn allowances_used(state: &State, stack: &str, specs: &[&ServiceSpec]
     allowed_patterns(state, stack).filter(is_used).map(str::to_owned).collect()
 }
 
-/// Checks that no image of `spec` was admitted by one of the patterns `used`, and would need a
-/// public registry by now.
+/// Checks that no image in `spec` was admitted by one of the patterns `used` but is no longer
+/// covered, so that it would have to come from a public registry.
 pub(crate) fn check_still_allowed(
     state: &State,
     stack: &str,
@@ -126,8 +128,8 @@ fn is_in_use(state: &State, stack: &str, image: &str) -> bool {
     specs.any(|spec| spec.task.container.images().any(|used| used == image))
 }
 
-/// What must be confirmed for the images of `spec`, each with whether the spec's credentials are
-/// for its registry.
+/// Returns what must be verified for the images in `spec`. Each item's flag says whether the spec's
+/// credentials are for that image's registry.
 pub(crate) fn proofs(state: &State, stack: &str, spec: &ServiceSpec) -> BTreeSet<(Proof, bool)> {
     let own = Reference::parse(&spec.task.container.image).ok();
     let due = spec.task.container.images().filter_map(|image| proof(state, stack, image).ok()?);

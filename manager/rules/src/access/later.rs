@@ -1,9 +1,9 @@
 //! Authorises the deferred actions that the leader takes for a deployer, long after its request.
 //! See docs/explanations/access.md.
 //!
-//! A deployer chooses when a job of its deployment ends, when its update fails, and when its tag
-//! moves. So each spec that the leader then makes current is checked as if the deployer asked for
-//! it at that moment. Nothing here looks further at what only admins have changed.
+//! A deployer controls when a deployment's job ends, when an update fails, and when an image tag
+//! moves. So each spec that the leader activates as a result is checked as if the deployer had
+//! requested it at that moment. Anything that only admins have changed is not checked further.
 
 use super::spec::{self, Check};
 use crate::Failure;
@@ -16,11 +16,11 @@ use shoal_store::State;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// Checks the steps that the leader takes from one state.
+/// Authorises the leader's deferred actions against one view of the store.
 pub struct Later<'a> {
     state: &'a State,
-    /// Caches whether each stack is locked. A deployment takes many steps at once, and finding a
-    /// lock looks at the whole stack.
+    /// Caches whether each stack is locked. A deployment performs many steps at once, and each lock
+    /// check scans the whole stack.
     locks: RefCell<BTreeMap<String, Result<(), Failure>>>,
 }
 
@@ -50,11 +50,11 @@ impl<'a> Later<'a> {
         self.unlocked(&stack.name).map_err(not_deployed)
     }
 
-    /// Checks `spec`, with which a service returns to its version `number` although no request
-    /// names that spec.
+    /// Checks an automatic rollback of a service to `spec`, its version `number`. No request
+    /// specifies that spec.
     ///
-    /// A bad release is taken back whether its author is still there or not, and whatever it has
-    /// kept may stay.
+    /// A bad release is rolled back even if its author no longer exists. Settings that the release
+    /// left unchanged may stay.
     pub(crate) fn rollback(
         &self,
         service: &Service,
@@ -66,8 +66,8 @@ impl<'a> Later<'a> {
         let mut spec = spec.clone();
         let is_canary = service.canary().is_some();
         if is_canary {
-            // The stable tasks have never stopped. Only their labels can bring something back,
-            // which is a route.
+            // The stable tasks never stopped, so only their labels can restore anything, namely a
+            // route.
             let labels = std::mem::take(&mut spec.task.container.labels);
             spec.task.clone_from(&service.spec.task);
             spec.task.container.labels = labels;
@@ -75,39 +75,42 @@ impl<'a> Later<'a> {
         let mut check = Check::new(self.state, &access, stack);
         check.rollback(&service.spec, &spec);
         check.finish().map_err(not_rolled_back)?;
-        // An admin's update may itself be what locks the stack.
+        // Skip the lock check after an admin's update, since that update may be what locks the
+        // stack.
         if is_canary || service.history.deployer.is_none() {
             return Ok(());
         }
         self.unlocked(stack).map_err(not_rolled_back)
     }
 
-    /// Checks that the service's canary may be promoted although nobody has asked for that.
+    /// Checks that the service's canary may be promoted automatically.
     pub(crate) fn promotion(&self, service: &Service) -> Result<(), Failure> {
         let Some(stack) = self.confined_stack(service) else { return Ok(()) };
         self.rights_in(service.history.deployer, stack)?;
         self.unlocked(stack)
     }
 
-    /// Checks that the service may get the image that its tag names now. Following is a setting of
-    /// the service, so it outlasts its author, as a schedule does.
+    /// Checks that the service may be updated to the image that its tag currently points to.
+    /// Automatic image updates are a service setting, so, like a schedule, they outlive their
+    /// author.
     pub fn new_image(&self, service: &Service) -> Result<(), Failure> {
         self.confined_stack(service).map_or(Ok(()), |stack| self.unlocked(stack))
     }
 
-    /// The service's stack, if its spec is that of somebody who is no admin.
+    /// Returns the service's stack if a non-admin wrote the service's spec.
     pub fn confined_stack<'s>(&self, service: &'s Service) -> Option<&'s str> {
         let is_confined = !self.rights(Some(service.history.deployer?)).is_admin();
         service.stack().filter(|_| is_confined)
     }
 
-    /// Whether a part of the service's spec may be a deployer's. An admin who changes one setting
-    /// keeps all others unread.
+    /// Whether part of the service's spec may come from a deployer. An admin who changes one
+    /// setting keeps the others without reviewing them.
     pub fn has_deployers_settings(&self, service: &Service) -> bool {
         service.stack().is_some_and(|stack| self.changer_since(service, stack, 0).is_some())
     }
 
-    /// The present rights of the author of the stack's deployment. `None`: it is an admin.
+    /// Returns the current rights of the author of the stack's deployment, or `None` if the author
+    /// is an admin.
     fn author_of(&self, stack: &Stack) -> Result<Option<Access>, Failure> {
         if !stack.deployment.is_confined {
             return Ok(None);
@@ -116,14 +119,14 @@ impl<'a> Later<'a> {
         Ok(Some(self.rights_in(id, &stack.name)?).filter(|access| !access.is_admin()))
     }
 
-    /// The present rights of the last deployer that has changed the service since its version
-    /// `number`. `None`: only admins have.
+    /// Returns the current rights of the last deployer who changed the service since its version
+    /// `number`, or `None` if only admins changed it.
     fn changer_since(&self, service: &Service, stack: &str, number: u64) -> Option<Access> {
         let history = &service.history;
         let since = || history.earlier.iter().filter(|version| version.number > number);
         let earlier = || since().rev().find_map(|version| version.author.as_ref()?.deployer);
         let id = history.deployer.or_else(earlier);
-        // A deployer can make a version so large that the service does not keep it.
+        // A deployer can make a version so large that it is dropped from the service's history.
         let may_be_forgotten = || {
             let deploys = |access: Access| access.role_in(Some(stack)) == Some(Role::Deployer);
             (since().count() as u64) < history.replaced.saturating_sub(number)
@@ -134,14 +137,14 @@ impl<'a> Later<'a> {
             .filter(|access| !access.is_admin())
     }
 
-    /// Logins and tokens expire during healthy deployments, so only the grants count. An identity
-    /// that is gone has none.
+    /// Logins and tokens can expire during a healthy deployment, so only the identity's grants are
+    /// considered. A deleted identity has none.
     fn rights(&self, id: Option<IdentityId>) -> Access {
         let identity = id.and_then(|id| self.state.identity(id));
         identity.map_or_else(Access::stranger, |identity| identity.access())
     }
 
-    /// As [`Self::rights`], if they include deploying the stack.
+    /// Like [`Self::rights`], but fails unless the rights include deploying the stack.
     fn rights_in(&self, id: Option<IdentityId>, stack: &str) -> Result<Access, Failure> {
         let access = self.rights(id);
         if access.role_in(Some(stack)) >= Some(Role::Deployer) {
@@ -177,8 +180,8 @@ fn first_line(Failure { error, .. }: Failure) -> Failure {
     Failure::new(error.code, error.message.lines().next().unwrap_or_default())
 }
 
-/// The failure for a refused rollback. It names no command that forces the rollback, because an
-/// admin would paste that, and so do what has just been prevented.
+/// Returns the failure for a refused rollback. It suggests no command to force the rollback,
+/// because an admin would paste it and so do exactly what was just prevented.
 fn not_rolled_back(failure: Failure) -> Failure {
     let why = first_line(failure).error.message;
     Failure::precondition(format!(

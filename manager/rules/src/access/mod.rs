@@ -1,21 +1,20 @@
 //! What a caller who is not an admin may do and see. See docs/explanations/access.md.
 //!
-//! Any request but an admin's passes a [`Gate`]:
+//! Every non-admin request goes through a [`Gate`]:
 //!
-//! 1. `request` classifies it, finds the stacks of its objects, and asks for the caller's role
-//!    there. `objects`, `stacks` and `volumes` have the details, and `spec` holds each spec to a
-//!    list of what is allowed.
-//! 2. The handler decides. If it does so from a newer state, the request is admitted again in that
-//!    state.
+//! 1. `request` classifies the request, finds the stacks of its objects, and checks the caller's
+//!    role in them. `objects`, `stacks` and `volumes` implement the details, and `spec` checks each
+//!    spec against an allowlist.
+//! 2. The handler computes the changes. If it works from a newer state, admission is repeated
+//!    against that state.
 //! 3. `writes` checks that the entry touches only objects of the caller's stacks.
 //! 4. `answer` filters the frames, `views` each object in them, and `texts` the errors and
 //!    warnings.
 //!
-//! `later` checks the specs that the leader itself makes current for a deployer, at the time when
-//! it does.
+//! `later` checks the specs that the leader activates on a deployer's behalf, at the time of
+//! activation.
 //!
-//! An object that the caller may not see does not exist for it: `Sight` reports it like an unknown
-//! one.
+//! An object that the caller may not see appears not to exist: `Sight` reports it as unknown.
 
 mod answer;
 pub mod backup_keys;

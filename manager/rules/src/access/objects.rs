@@ -17,7 +17,8 @@ use shoal_store::State;
 use std::collections::btree_map::{BTreeMap, Entry};
 
 impl<'a> Sight<'a> {
-    /// Checks that the caller may change and enter the objects of a stack, and returns its name.
+    /// Checks that the caller may change a stack's objects and exec into its tasks, and returns the
+    /// stack's name.
     pub(super) fn open(self, stack: Option<&str>) -> Result<&str, Failure> {
         let stack = self.deployed(stack)?;
         spec::unlocked(self.state, stack)?;
@@ -29,7 +30,7 @@ impl<'a> Sight<'a> {
         stack.ok_or_else(|| needs_admin("the object belongs to no stack"))
     }
 
-    /// As [`Self::open`], for the stack that the labels of a new object ask for.
+    /// Like [`Self::open`], for the stack specified in a new object's labels.
     fn open_asked<'s>(self, kind: &str, labels: &'s Labels) -> Result<&'s str, Failure> {
         self.open(Some(self.asked(kind, labels)?))
     }
@@ -47,7 +48,7 @@ impl<'a> Sight<'a> {
         Ok(stack)
     }
 
-    /// Holds the specs that `list` names to what a deployer of the stack may set.
+    /// Checks the specs supplied by `list` against what a deployer of the stack may set.
     pub(super) fn check(
         self,
         stack: &'a str,
@@ -59,8 +60,8 @@ impl<'a> Sight<'a> {
     }
 }
 
-/// One check for each stack of a request with many objects, so that a stack is opened once and not
-/// for each of them.
+/// One check per stack, for a request with many objects, so that access to a stack is verified once
+/// instead of for every object.
 struct Checks<'a> {
     sight: Sight<'a>,
     by_stack: BTreeMap<&'a str, Check<'a>>,
@@ -90,8 +91,8 @@ impl<'a> Checks<'a> {
         ids.iter().try_for_each(|id| self.open(sight.service(*id)?.stack()).map(drop))
     }
 
-    /// Checks a spec for the service of its name, whether that exists or not. Returns the stack of
-    /// that service.
+    /// Checks a service spec, whether or not a service with its name exists. Returns that service's
+    /// stack.
     fn service(&mut self, spec: &'a ServiceSpec) -> Result<&'a str, Failure> {
         let sight = self.sight;
         let holder = sight.state.service_by_name(&spec.name).map(|stored| stored.stack());
@@ -101,7 +102,8 @@ impl<'a> Checks<'a> {
             None => Some(sight.asked("service", &spec.labels)?),
         })?;
         if holder.is_some() && visible.is_none() {
-            // A spec that would be refused anyway must not tell whether its name is taken.
+            // Check the spec first, so that a spec that would be rejected anyway does not reveal
+            // whether its name is taken.
             sight.check(stack, |check| check.service(spec))?;
             return Err(name_taken("service", &spec.name));
         }
@@ -146,13 +148,14 @@ pub(super) fn steer(sight: Sight<'_>, request: &SteerService) -> Result<(), Fail
     change_service(sight, stored, wanted.as_ref())
 }
 
-/// The spec that a service gets if it returns to a version. `None`: it does not keep that one.
+/// Returns the spec that a service gets when rolled back to version `number`, or `None` if that
+/// version is not kept.
 fn revived(service: &Service, number: u64) -> Option<ServiceSpec> {
     let version = service.version_shown_as(number)?;
     Some(history::restored(&version.spec, &service.spec))
 }
 
-/// `wanted` is the spec that the change gives the service, if it gives it one.
+/// `wanted` is the service's new spec, if the change sets one.
 fn change_service(
     sight: Sight<'_>,
     stored: &Service,
@@ -166,7 +169,7 @@ pub(super) fn open_service(sight: Sight<'_>, id: ServiceId) -> Result<(), Failur
     sight.open(sight.service(id)?.stack()).map(drop)
 }
 
-/// Without any service, the request is about the whole cluster.
+/// If no service is given, the request applies to the whole cluster.
 pub(super) fn rebalance(sight: Sight<'_>, ids: &[ServiceId]) -> Result<(), Failure> {
     if ids.is_empty() {
         return Err(needs_admin("no service is named"));
@@ -174,8 +177,8 @@ pub(super) fn rebalance(sight: Sight<'_>, ids: &[ServiceId]) -> Result<(), Failu
     Checks::new(sight).open_services(ids)
 }
 
-/// Checks that the caller may enter a task. A task may be older than its service's spec, so its own
-/// spec is checked too.
+/// Checks that the caller may access a task's container. A task may be older than its service's
+/// spec, so the task's own spec is checked too.
 pub(super) fn enter(sight: Sight<'_>, id: TaskId) -> Result<(), Failure> {
     let task = sight.task(id)?;
     spec::enterable(sight.state, sight.deployed(task.stack())?, task)
@@ -227,11 +230,11 @@ pub(crate) fn refuse_shared_secret(state: &State, secret: &Secret) -> Result<(),
     Ok(())
 }
 
-/// A plan shows the specs before and after, so it needs the same rights as the change.
+/// A plan reveals the old and new specs, so it requires the same rights as the change itself.
 pub(super) fn plan(sight: Sight<'_>, request: &PlanChanges) -> Result<(), Failure> {
     let PlanChanges { remove, networks, secrets, services, roll_back, roll_back_to } = request;
     sight.require_anywhere(Role::Deployer)?;
-    // The services may name the networks and the secrets of the same plan.
+    // The services may refer to networks and secrets declared in the same plan.
     let mut checks = Checks::new(sight);
     checks.open_services(remove)?;
     for id in roll_back {
@@ -262,8 +265,9 @@ pub(super) fn plan(sight: Sight<'_>, request: &PlanChanges) -> Result<(), Failur
     checks.finish()
 }
 
-/// A handler takes an object that has the caller's id for the result of an earlier attempt.
-/// `holder` is the stack of that object, if there is one.
+/// Checks an id that the caller has chosen. If an object with that id exists, a handler treats it
+/// as the result of an earlier attempt. `holder` is that object's stack, if there is such an
+/// object.
 fn check_id(
     holder: Option<Option<&str>>,
     stack: &str,

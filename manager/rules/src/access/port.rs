@@ -34,7 +34,7 @@ fn manager(state: &State, node: &Node) -> Option<PortManager> {
     Some(PortManager { node_id: node.id, name: node.display_name(), addresses, is_up })
 }
 
-/// Refuses settings whose port or name the proxy or a service has.
+/// Rejects settings whose port number or name is already used by the proxy or a service.
 pub fn check(state: &State, port: &AccessPort) -> Result<(), Failure> {
     let number = port.number;
     if number == 0 || PROXY_PORTS.contains(&number) {
@@ -73,8 +73,8 @@ pub fn check(state: &State, port: &AccessPort) -> Result<(), Failure> {
     }
 }
 
-/// Refuses a service that would take the port's number or its name. The kernel would lead the
-/// port's clients to it.
+/// Rejects a service that would use the access port's number or name. The kernel would route the
+/// port's clients to that service.
 pub(crate) fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
     let mut hosts = spec.routes.iter().map(|route| &route.key.host);
     if let Some(host) = hosts.find(|host| state.is_port_name(host.as_str())) {

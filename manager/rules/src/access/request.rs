@@ -57,7 +57,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         Is::GetTask(request) => sight.task(request.0).map(drop),
         Is::MayEnter(request) => objects::enter(sight, request.0),
         Is::CreateOneOff(request) => objects::create_one_off(sight, request),
-        // A task that is gone is no error, and so the handler ignores a hidden one.
+        // A missing task is not an error, so the handler also ignores a hidden task.
         Is::RemoveOneOff(request) => match sight.task(request.0) {
             Ok(task) => sight.open(task.stack()).map(drop),
             Err(_) => sight.require_anywhere(Role::Deployer),
@@ -72,7 +72,7 @@ pub(super) fn admit(sight: Sight<'_>, request: &ControlRequest) -> Result<(), Fa
         Is::RemoveSecret(request) => objects::open_secret(sight, sight.secret(request.id)?).map(drop),
 
         Is::GetStack(request) => stacks::look(sight, &request.0, Role::Viewer),
-        // A version holds the file and the log of the builds.
+        // A version contains the stack's file and its build log, so the viewer role is not enough.
         Is::GetStackVersion(request) => stacks::look(sight, &request.name, Role::Deployer),
         Is::GetStackBasis(request) => stacks::open(sight, &request.0),
         Is::GetVariables(request) => stacks::open(sight, &request.0),
@@ -179,7 +179,8 @@ pub(super) const fn is_about_own_login(request: &ControlRequest) -> bool {
     matches!(request, ControlRequest::CreateBrowserLink(_) | ControlRequest::LogOut(_))
 }
 
-/// Whether the request is done once its object is gone. A repeated one may have removed it itself.
+/// Whether the request counts as successful once its object no longer exists. On a retry, the first
+/// attempt may have removed the object.
 pub(super) const fn is_removal(request: &ControlRequest) -> bool {
     use ControlRequest as Is;
     matches!(

@@ -28,15 +28,16 @@ impl<'a> Sight<'a> {
         self.access.role_in(stack) >= Some(Role::Deployer)
     }
 
-    /// Everybody's tasks have addresses in the ingress network, and clients look up the networks
-    /// that a stack may share.
+    /// The ingress network is visible because everybody's tasks have addresses in it. Networks that
+    /// a stack may share are visible because clients look them up.
     pub fn sees_network(self, network: &Network) -> bool {
         self.sees(network.stack())
             || network.spec.ingress
             || self.is_allowed(&Allowed::Network(network.spec.name.clone()))
     }
 
-    /// Whether the secret or config belongs to a stack that the caller sees, or is allowed to one.
+    /// Whether the secret or config belongs to a stack that the caller can see, or is granted to
+    /// such a stack.
     pub fn sees_secret(self, secret: &Secret) -> bool {
         let allowed = match secret.spec.kind {
             SecretKind::Secret => Allowed::Secret,
@@ -75,13 +76,13 @@ impl<'a> Sight<'a> {
         Ok(found.ok_or_else(|| Failure::not_found("volume", id))?)
     }
 
-    /// Checks that the caller has a role in a stack that it has named itself.
+    /// Checks that the caller has `role` in a stack that the caller specified by name.
     pub(super) fn require(self, role: Role, stack: Option<&str>) -> Result<(), Failure> {
         Ok(self.access.require(role, stack).map_err(RpcError::from)?)
     }
 
-    /// Checks that the caller may change a stored object of this stack. The refusal names no stack
-    /// that it does not see.
+    /// Checks that the caller may change a stored object in this stack. The error never mentions a
+    /// stack that is hidden from the caller.
     pub(super) fn require_deployer(self, stack: Option<&str>) -> Result<(), Failure> {
         self.require(Role::Deployer, stack.filter(|_| self.sees(stack)))
     }
@@ -95,14 +96,14 @@ impl<'a> Sight<'a> {
     }
 }
 
-/// A refusal that no grant below `admin` would lift.
+/// Returns the error for an action that requires the `admin` role.
 pub(super) fn needs_admin(why: impl std::fmt::Display) -> Failure {
     let message = format!("permission denied: {why}, so this needs the role `admin`");
     Failure::new(ErrorCode::PermissionDenied, message)
 }
 
-/// The refusal of a name that an object outside of the stack has. Names are unique in the cluster,
-/// so the caller learns that the name is taken even if that object is hidden.
+/// Returns the error for a name that is used by an object outside the stack. Names are unique
+/// across the cluster, so the caller learns that the name is taken even if that object is hidden.
 pub(super) fn name_taken(kind: &str, name: &str) -> Failure {
     let message =
         format!("the name `{name}` is taken by a {kind} outside of the stack: choose another");

@@ -7,13 +7,13 @@ use shoal_model::rpc::ErrorCode;
 use shoal_model::stack::Item;
 use shoal_model::{DeploymentId, RecordedStack};
 
-/// Checks that the caller may read a stack that it has named. A hidden one is like one that was
-/// never deployed.
+/// Checks that the caller may read the named stack. A hidden stack gives the same error as one that
+/// was never deployed.
 pub(super) fn look(sight: Sight<'_>, name: &str, role: Role) -> Result<(), Failure> {
     if sight.sees(Some(name)) { sight.require(role, Some(name)) } else { Err(no_versions(name)) }
 }
 
-/// The store has no stack of this name.
+/// Returns the error for a stack that is not in the store.
 pub(crate) fn no_versions(name: &str) -> Failure {
     let text = format!("stack `{name}` has no versions: `shoal stack deploy` makes one");
     Failure::new(ErrorCode::NotFound, text)
@@ -32,8 +32,8 @@ pub(super) fn deploy(sight: Sight<'_>, name: &str, id: DeploymentId) -> Result<(
     if sight.state.parts_of(id).any(|part| part.stack != name) { Err(id_taken(id)) } else { Ok(()) }
 }
 
-/// Checks all items of a version with the rights of who commits it, whoever has staged or first
-/// deployed them.
+/// Checks all items of a version against the rights of the caller who commits it, regardless of who
+/// staged or first deployed them.
 pub(super) fn version<'a>(
     sight: Sight<'a>,
     name: &'a str,
@@ -60,8 +60,8 @@ pub(super) fn steer(sight: Sight<'_>, name: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The warnings compare each service and volume with the stored one of its name. The deployment
-/// checks the rest.
+/// Checks a request for warnings, which compare each service and volume with the stored one of the
+/// same name. Everything else is checked at deployment.
 pub(super) fn review(sight: Sight<'_>, items: &[Item]) -> Result<(), Failure> {
     sight.require_anywhere(Role::Deployer)?;
     let state = sight.state;

@@ -1,8 +1,8 @@
 //! Redacts the names and ids of hidden objects from errors, warnings and explanations.
 //!
-//! The rules write these texts without knowing their reader. A [`Sentence`] says which of its parts
-//! are names, so its wording does not matter. Any other text is searched: a word in backticks
-//! counts as a name, and outside of them only an id does, and a word with an underscore.
+//! The rules produce these texts without knowing who will read them. A [`Sentence`] marks which of
+//! its parts are names, so its wording does not matter. Any other text is scanned for names: every
+//! word in backticks counts as one, and outside backticks only ids and words with an underscore do.
 
 use super::sight::Sight;
 use crate::problems::affected;
@@ -14,12 +14,12 @@ use shoal_model::secret::SecretKind;
 use shoal_model::task::Refusal;
 use shoal_store::State;
 
-/// Stands for a name or an id.
+/// The replacement for a redacted name or id.
 const HIDDEN: &str = "<hidden>";
 
-/// Whether this reader gets the condition. A certificate and the ingress belong to no stack, but
-/// concern all whose routes depend on them. The same goes for the nodes and the network that their
-/// tasks depend on.
+/// Whether this reader may see the condition. Certificates and the ingress belong to no stack, but
+/// concern everyone whose routes depend on them. The same goes for the nodes and the network that
+/// their tasks depend on.
 pub fn concerns(state: &State, access: &Access, condition: &Condition) -> bool {
     if access.sees(condition.stack.as_deref()) {
         return true;
@@ -35,7 +35,7 @@ pub fn concerns(state: &State, access: &Access, condition: &Condition) -> bool {
     let is_at_ingress =
         ingress_trouble(condition.kind).is_some() && condition.severity > Severity::Notice;
     if is_at_ingress && condition.kind == Kind::RoutePortsClosed {
-        // Even one closed node loses some clients of every route.
+        // If even one node has its route ports closed, every route loses some clients.
         return state.routes().any(|route| access.sees(route.service.stack()));
     }
     let mut own = state.routes().filter(|route| access.sees(route.service.stack()));
@@ -48,7 +48,8 @@ fn affects_reader(state: &State, access: &Access, condition: &Condition) -> bool
     affected(state, condition).iter().any(|service| access.sees(service.stack()))
 }
 
-/// The condition with its reason, its quote and its command as this reader may see them.
+/// Returns the condition with its reason, log excerpt and suggested command redacted for this
+/// reader.
 pub fn worded_for(state: &State, access: &Access, condition: &Condition) -> Condition {
     if access.sees(None) {
         return condition.clone();
@@ -70,8 +71,8 @@ pub fn worded_for(state: &State, access: &Access, condition: &Condition) -> Cond
     condition.reworded(|sentence| censor.sentence(sentence))
 }
 
-/// What the reader of some stacks is told about a condition of the ingress. Its own reason and
-/// quote may have the host names of other stacks, which a [`Censor`] does not recognise.
+/// Returns the generic text that a non-admin sees for an ingress condition. The original reason and
+/// log excerpt may contain other stacks' host names, which a [`Censor`] does not recognise.
 const fn ingress_trouble(kind: Kind) -> Option<&'static str> {
     Some(match kind {
         Kind::RoutePortsClosed => "the ports for routes are closed on some or all ingress nodes",
@@ -82,8 +83,9 @@ const fn ingress_trouble(kind: Kind) -> Option<&'static str> {
     })
 }
 
-/// What the reader of some stacks is told about a node, or about the network between the nodes.
-/// The condition's own texts may name other stacks, and commands that only an admin can run.
+/// Returns the generic text that a non-admin sees for a condition of a node or of the network
+/// between nodes. The original texts may mention other stacks, and commands that only an admin can
+/// run.
 const fn node_trouble(kind: Kind) -> Option<&'static str> {
     Some(match kind {
         Kind::DiskLow => "is short of disk space, and takes no new tasks",
@@ -95,12 +97,12 @@ const fn node_trouble(kind: Kind) -> Option<&'static str> {
     })
 }
 
-/// Rewrites the texts of one answer.
+/// Redacts the texts in one response.
 #[derive(Clone, Copy)]
 pub(super) struct Censor<'a> {
     pub(super) sight: Sight<'a>,
-    /// Whether the caller has written this word itself. Hiding it would tell that such an object
-    /// exists.
+    /// Whether the word appears in the caller's own request. Redacting it would reveal that such an
+    /// object exists.
     pub(super) is_own_word: &'a dyn Fn(&str) -> bool,
 }
 
@@ -164,11 +166,12 @@ impl Censor<'_> {
             || secret.is_some_and(|secret| !sight.sees_secret(secret))
     }
 
-    /// Objects of different kinds may have one name. It stays if the caller sees any of them.
+    /// Objects of different kinds may share a name. The name is not redacted if the caller can see
+    /// any of them.
     fn is_hidden_name(self, word: &str) -> bool {
         let sight = self.sight;
         let state = sight.state;
-        // The name of a task is that of its service, a dot, and more.
+        // A task's name is its service's name, followed by a dot and a suffix.
         let of_task = word.split_once('.').map_or(word, |(service, _)| service);
         let secrets = [SecretKind::Secret, SecretKind::Config]
             .map(|kind| state.secret_by_name(kind, word).map(|secret| sight.sees_secret(secret)));

@@ -1,5 +1,5 @@
-//! One object as a caller may see it: not at all, without passwords for a viewer, or whole for a
-//! deployer.
+//! Filters an object for a caller: it is hidden, shown without passwords to a viewer, or shown in
+//! full to a deployer.
 
 use super::texts::Censor;
 use shoal_model::access::Role;
@@ -88,7 +88,7 @@ impl Censor<'_> {
         Some(view)
     }
 
-    /// A change may move or roll the services of others.
+    /// A change may move or update other people's services.
     pub(super) fn plan(self, mut plan: ServicePlan) -> Option<ServicePlan> {
         let sight = self.sight;
         let spec = plan.before.as_ref().or(plan.after.as_ref())?;
@@ -143,7 +143,8 @@ impl Censor<'_> {
 
     pub(super) fn stack(self, stack: &mut StackView) {
         let sight = self.sight;
-        // An admin's deployment takes over what has its label.
+        // An admin's deployment adopts whatever has the stack's label, so a member may be hidden
+        // from the caller.
         stack.members.retain(|view| {
             let service = view.member.id.and_then(|id| sight.state.service(id));
             service.is_none_or(|service| sight.sees(service.stack()))
@@ -164,8 +165,8 @@ impl Censor<'_> {
     }
 }
 
-/// A certificate as a caller who is no admin may see it. Its errors quote the cluster's account and
-/// its hooks, so they are hidden.
+/// Returns a certificate as a non-admin may see it. Its errors are hidden, because they can quote
+/// the cluster's account details and hooks.
 pub fn certificate(whole: Certificate) -> Certificate {
     let mut shown = whole.redacted();
     if let Some(trouble) = &mut shown.trouble {
@@ -175,8 +176,8 @@ pub fn certificate(whole: Certificate) -> Certificate {
     shown
 }
 
-/// Labels stay, because constraints name them. What a disk has beyond the records names the volumes
-/// of others.
+/// Labels are kept, because placement constraints refer to them. The list of stray data on the
+/// node's disk is cleared, because it reveals other people's volumes.
 pub(super) fn node(mut view: NodeView) -> NodeView {
     view.node.data.strays.clear();
     view

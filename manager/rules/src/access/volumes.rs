@@ -1,7 +1,7 @@
 //! What a deployer may do with volumes and their backups.
 //!
-//! It can't declare a machine switched off or name a path of one: declaring a primary node off and
-//! adopting data are for admins.
+//! Only admins can declare a primary node switched off or adopt existing data, since these make
+//! claims about a machine or refer to its paths.
 
 use super::sight::{Sight, needs_admin};
 use crate::Failure;
@@ -56,7 +56,8 @@ pub(super) fn set_policy(
     policy: &VolumePolicy,
 ) -> Result<(), Failure> {
     let (volume, stack) = open(sight, id)?;
-    // The backups that an admin has set up don't keep a deployer from changing the rest.
+    // Backups that an admin has set up don't prevent a deployer from changing the rest of the
+    // policy.
     let mut changed = policy.clone();
     changed.backup.take_if(|_| policy.backup == volume.policy.backup);
     sight.check(stack, |check| check.volume_policy(&volume.name, &changed))
@@ -82,8 +83,8 @@ pub(super) fn replace(sight: Sight<'_>, request: &ReplaceVolumeData) -> Result<(
     }
 }
 
-/// The leader adds the volumes of the group, and chooses the backups. [`check_restore`] sees those
-/// when they are written.
+/// The leader adds the other volumes in the group, and chooses the backups. [`check_restore`]
+/// checks those choices when they are written.
 pub(super) fn restore(sight: Sight<'_>, request: &RestoreVolumes) -> Result<(), Failure> {
     let (source, target) = match &request.goal {
         Goal::Group(named) | Goal::Only(named) | Goal::Choice(named) => (named, named),
@@ -121,7 +122,7 @@ pub(super) fn record_of(sight: Sight<'_>, named: &NamedVolume) -> Result<Volume,
     }
 }
 
-/// Checks that a backup which a volume of `stack` is to get is one of that stack. Several stacks
+/// Checks that a backup being restored to a volume in `stack` belongs to that stack. Several stacks
 /// may share a repository.
 pub(super) fn check_restore(
     sight: Sight<'_>,
@@ -145,7 +146,7 @@ pub(super) fn is_backup_of(
     let is_meant = |volume: &Volume| volume.name == name || Some(volume.id) == id;
     let known: Vec<_> = sight.state.volumes().filter(|volume| is_meant(volume)).collect();
     let is_closer = |other: &str| other.len() > stack.len() && is_named_after(name, other);
-    // The id alone proves nothing: a restore can give a new volume that of one which is gone.
+    // The id alone is not enough: a restore can give a new volume the id of a deleted one.
     let has_name = known.iter().any(|volume| volume.name == name)
         || (is_named_after(name, stack)
             && !sight.state.stacks().any(|other| is_closer(&other.name)));
@@ -163,7 +164,7 @@ pub(super) fn use_repository(sight: Sight<'_>, repository: &Repository) -> Resul
             .stack()
             .is_some_and(|stack| check_repository(sight, volume, stack, repository).is_ok())
     });
-    // After a loss, only the services still name the volumes.
+    // After the volumes have been lost, only the service specs still refer to them.
     let declares_it = || {
         let own = state.live_services().filter(|service| is_own(service.stack()));
         let mut policies = own.flat_map(|service| service.spec.volumes.values());
@@ -181,7 +182,7 @@ fn is_lent(sight: Sight<'_>, repository: &Repository) -> bool {
     let entry = Allowed::Backup { location, secret: Some(secret) };
     let granted = sight.access.grants().iter().flat_map(|grant| &grant.stacks);
     let patterns = granted.chain(sight.state.allowances().map(|allowance| &allowance.stacks));
-    // If two patterns have a name in common, the start of one of them is such a name.
+    // If any name matches both patterns, then the literal prefix of one of them matches both.
     patterns.map(|pattern| pattern.as_str().trim_end_matches('*')).any(|stack| {
         sight.deploys(Some(stack)) && sight.state.allowed_to(stack).any(|other| *other == entry)
     })

@@ -1,4 +1,4 @@
-//! The last check of a request: whatever its handler has decided, it writes only the objects of the
+//! The final check on a request: whatever its handler decided, it may write only objects in the
 //! caller's stacks.
 
 use super::sight::{Sight, needs_admin};
@@ -12,7 +12,8 @@ use shoal_store::Entity;
 /// Checks the actions of one entry against the state that they were computed from.
 pub(super) fn admit(sight: Sight<'_>, actions: &[StoreAction]) -> Result<(), Failure> {
     actions.iter().try_for_each(|action| match action {
-        // A path belongs to no stack. A deployment records only those that its specs may bind.
+        // A host path belongs to no stack. A deployment records only the paths that its specs may
+        // bind.
         StoreAction::Create(Object::HostPath(_)) | StoreAction::Update(Object::HostPath(_)) => {
             Ok(())
         }

@@ -1,8 +1,8 @@
 //! Addresses, network by network: those in the store, plus those allocated on top of it.
 //!
-//! A node uses addresses of blocks that it has leased, so that a new task changes nothing on other
-//! nodes. When no block is left, an address that another node has leased and does not use changes
-//! its node. Blocks are taken from the bottom of the range, virtual IPs from the top.
+//! Each node uses addresses from blocks that it has leased, so that a new task changes nothing on
+//! other nodes. When no block is left, an unused address is moved from another node's lease. Blocks
+//! are allocated from the bottom of the range, and virtual IPs from the top.
 
 use super::blocks::{self, SINGLE};
 use super::error::AllocationError;
@@ -29,11 +29,11 @@ impl<'a> Addresses<'a> {
         Self { state, networks: BTreeMap::new() }
     }
 
-    /// An address in each of `networks` for a task or container on `node`. All or none: on failure,
+    /// Allocates an address in each of `networks` for a task or container on `node`. On failure,
     /// the addresses already allocated are released.
     ///
-    /// `seed` chooses among the free addresses, so that one that has just become free is seldom the
-    /// next.
+    /// `seed` selects among the free addresses, so that a just-freed address is rarely reused
+    /// immediately.
     ///
     /// # Errors
     /// See [`AllocationError`].
@@ -99,8 +99,9 @@ impl<'a> Addresses<'a> {
         Ok(endpoint(book.network, address, attachment))
     }
 
-    /// The highest address that is neither in use nor leased, and was not freed lately; else the
-    /// one that has been free longest; else the highest that is leased and not used.
+    /// Allocates a virtual IP. Prefers the highest address that is not in use, leased or recently
+    /// freed. Falls back to the address that has been free longest, and then to the highest leased
+    /// but unused address.
     ///
     /// # Errors
     /// See [`AllocationError`].
@@ -111,7 +112,7 @@ impl<'a> Addresses<'a> {
         self.book(network)?.take_virtual()
     }
 
-    /// The changes of leases, in an order in which each is allowed once those before it are made.
+    /// Returns the lease changes, ordered so that each is valid once the earlier ones are applied.
     pub fn into_actions(self) -> Vec<StoreAction> {
         let mut shrunk = Vec::new();
         let mut grown = Vec::new();
@@ -180,8 +181,8 @@ fn action(network_id: NetworkId, node_id: NodeId, draft: Draft) -> StoreAction {
     if stored { StoreAction::Update(lease) } else { StoreAction::Create(lease) }
 }
 
-/// How a lease differs from the stored one. A lease changes once per entry, so that no draft
-/// shrinks and grows.
+/// How a lease differs from the stored one. A lease changes only once per entry, so a draft never
+/// both shrinks and grows the same lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Change {
     #[default]
@@ -203,14 +204,16 @@ struct Draft {
 struct Book<'a> {
     state: &'a State,
     network: &'a Network,
-    /// Leases that were looked at.
+    /// The leases examined so far.
     leases: BTreeMap<NodeId, Draft>,
     /// Leased but unused addresses, for the nodes examined so far.
     free: BTreeMap<NodeId, Vec<Ipv4Addr>>,
-    /// Nodes with the number of their free addresses, most first, once an address had to change its
-    /// node. An entry may be outdated; every node that may give has one.
+    /// Nodes with their number of free addresses, largest first. Built when an address first has to
+    /// move between nodes. An entry may be outdated, but every node that can give up an address has
+    /// one.
     rich: Option<BinaryHeap<(usize, Reverse<NodeId>)>>,
-    /// A node that has grown with this draft has addresses to spare.
+    /// A node has spare addresses, but can't give them up because its lease has grown in this
+    /// draft.
     moves: bool,
     /// No unleased block is left. Within a draft, leased blocks are split but never freed.
     full: bool,
@@ -218,7 +221,7 @@ struct Book<'a> {
     occupied: Option<Occupied>,
 }
 
-/// Disjoint stretches (first, last) of addresses, in order.
+/// Sorted, disjoint address ranges, as (first, last).
 #[derive(Debug, Clone, Default)]
 struct Occupied {
     stretches: BTreeSet<(u32, u32)>,
@@ -263,7 +266,7 @@ impl Book<'_> {
         Ok(free.remove(place))
     }
 
-    /// Takes an address that the node has had, unless it is in use or leased to another node.
+    /// Reuses an address that the node had before, unless it is in use or leased to another node.
     fn reclaim(&mut self, node: NodeId, address: Ipv4Addr) -> bool {
         if !self.is_occupied(address) {
             return self.claim(node, address).is_ok();
@@ -448,8 +451,8 @@ impl Book<'_> {
         Ok(())
     }
 
-    /// The highest unused address of the node that has most of them. Nodes that have left keep
-    /// theirs for a while.
+    /// Returns the highest unused address of the node with the most unused addresses. Nodes that
+    /// have left the cluster keep their addresses for a while.
     fn spare(&mut self) -> Result<(NodeId, Ipv4Addr), AllocationError> {
         let mut rich = match self.rich.take() {
             Some(rich) => rich,
@@ -468,8 +471,8 @@ impl Book<'_> {
         }
     }
 
-    /// Takes the first node from `rich` whose entry is still true. One that has grown gives nothing
-    /// with this draft.
+    /// Returns the first node in `rich` whose count is still accurate, with its highest free
+    /// address. Skips nodes whose lease has grown in this draft.
     fn richest(
         &mut self,
         rich: &mut BinaryHeap<(usize, Reverse<NodeId>)>,
@@ -546,8 +549,8 @@ impl Book<'_> {
         None
     }
 
-    /// The highest address that is leased and not used. Nodes that have left keep theirs for a
-    /// while.
+    /// Returns the highest leased but unused address. Nodes that have left the cluster keep their
+    /// addresses for a while.
     fn highest_unused(&mut self) -> Option<(Ipv4Addr, NodeId)> {
         self.load_all();
         let range = self.network.subnets.range;

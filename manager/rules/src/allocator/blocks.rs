@@ -22,7 +22,7 @@ pub(super) const fn single(address: Ipv4Addr) -> Ipv4Net {
     Ipv4Net::new_assert(address, SINGLE)
 }
 
-/// The blocks that are left of `block` without `hole`, which lies in it.
+/// Returns the blocks that remain after removing `hole` from `block`, which contains it.
 pub(super) fn without(block: Ipv4Net, hole: Ipv4Net) -> Vec<Ipv4Net> {
     let lengths = block.prefix_len() + 1..=hole.prefix_len();
     let halves = lengths.filter_map(|length| {
@@ -34,9 +34,9 @@ pub(super) fn without(block: Ipv4Net, hole: Ipv4Net) -> Vec<Ipv4Net> {
     halves.collect()
 }
 
-/// Prefix length of the next block of a node that has `own` addresses leased, of `leased` in a
-/// range of `range` addresses: as much again as it has; less when half of the range is leased,
-/// single addresses beyond three quarters.
+/// Returns the prefix length of a node's next block. The node has leased `own` addresses, all nodes
+/// together `leased`, and the range has `range`. Normally the block doubles the node's addresses.
+/// It is smaller once half of the range is leased, and a single address beyond three quarters.
 pub(super) fn next_block(own: u64, leased: u64, range: u64) -> u8 {
     if leased.saturating_mul(4) >= range.saturating_mul(3) {
         return SINGLE;
@@ -47,12 +47,12 @@ pub(super) fn next_block(own: u64, leased: u64, range: u64) -> u8 {
     let first = 1 << (SINGLE - FIRST_BLOCK);
     let most = (range / 4).max(1);
     let wanted = own.max(first).min(most);
-    // The logarithm of at most 2^32 fits.
+    // The value is at most 2^32, so its logarithm fits in a `u8`.
     SINGLE - u8::try_from(wanted.ilog2()).unwrap_or(SINGLE)
 }
 
-/// The lowest free block of that length in `range`; `occupied` are disjoint stretches (first, last)
-/// in order.
+/// Returns the lowest free block of the given length in `range`. `occupied` holds sorted, disjoint
+/// ranges as (first, last).
 pub(super) fn lowest_free(
     range: Ipv4Net,
     prefix_len: u8,

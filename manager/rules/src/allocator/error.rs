@@ -5,7 +5,7 @@ use shoal_model::NetworkId;
 use shoal_model::rpc::ErrorCode;
 use std::net::Ipv4Addr;
 
-/// Why something could not be given out, in words that the user can act on.
+/// Why an allocation failed, in words that the user can act on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AllocationError {
     /// A field of the request can't be met.
@@ -47,7 +47,7 @@ pub enum AllocationError {
     /// There is no such network.
     #[error("network `{0}` does not exist")]
     NoNetwork(NetworkId),
-    /// The network of published ports is not there yet.
+    /// The ingress network does not exist yet.
     #[error(
         "there is no ingress network: it is created once the first node has its WireGuard key, \
          or with `network create --ingress` if it was removed"
@@ -62,7 +62,7 @@ pub enum AllocationError {
     )]
     Exhausted {
         network: String,
-        /// Where addresses are given out from.
+        /// The range that addresses are allocated from.
         range: Ipv4Net,
         /// Assignable addresses in the range.
         usable: u64,
@@ -82,8 +82,8 @@ pub enum AllocationError {
     /// The requested address is not assignable.
     #[error("address {address} can't be allocated in network `{network}`: {problem}")]
     BadAddress { network: String, address: Ipv4Addr, problem: String },
-    /// Addresses have to change nodes first: the same request succeeds once the decisions so far
-    /// are in the store.
+    /// Addresses must first be moved between nodes. The same request will succeed once the changes
+    /// so far are in the store.
     #[error("addresses of network `{network}` are moving between nodes: try again")]
     Moving { network: String },
     /// Another service publishes the port.
@@ -99,7 +99,7 @@ pub enum AllocationError {
         /// How that service publishes the port.
         how: &'static str,
     },
-    /// No port is left for a service that leaves the choice to the cluster.
+    /// No port is left for automatic assignment.
     #[error(
         "`EndpointSpec.Ports`: all ports from {first} to {last} are published: choose a port \
          with `published=`"

@@ -17,7 +17,7 @@ pub(super) const SUBNET_PREFIX_LEN: u8 = 64;
 /// Bits between the cluster's prefix and the host part.
 const SUBNET_BITS: u32 = 64;
 
-/// Highest number of a node: marks of packets have sixteen bits for it.
+/// The highest node number. Packet marks have 16 bits for it.
 const NODE_NUMBER_MAX: u32 = 65_534;
 
 /// The unique local /48 of a cluster: `fd`, then 40 bits of a hash of its id.
@@ -44,7 +44,7 @@ pub(crate) fn subnet(id: ClusterId, number: u16) -> Ipv6Net {
     Ipv6Net::new_assert(Ipv6Addr::from_bits(first), SUBNET_PREFIX_LEN)
 }
 
-/// The lowest free addresses in the mesh, none of those in `resting` and `given`.
+/// Returns the lowest free mesh addresses, excluding those in `resting` and `given`.
 ///
 /// # Errors
 /// Every node number is in use.

@@ -9,17 +9,17 @@ use shoal_model::{Service, ServiceId};
 use shoal_store::{State, clash};
 use std::collections::BTreeSet;
 
-/// First of the ports that are given to services which leave the choice to us.
+/// The first port in the range for automatically assigned ports.
 pub(crate) const DYNAMIC_PORT_FIRST: u16 = 30_000;
 
-/// The last of the ports that are given to services which leave the choice to the cluster.
+/// The last port in the range for automatically assigned ports.
 pub(crate) const DYNAMIC_PORT_LAST: u16 = 32_767;
 
 /// Fills in the virtual IPs and ports that the spec of `service` requests, keeping existing ones
 /// that are still wanted. Returns the changes that must precede the change to the service.
 ///
 /// # Errors
-/// A network is not there, a port belongs to another service, or nothing is left.
+/// A network does not exist, a port belongs to another service, or no address or port is free.
 pub fn fill(state: &State, service: &mut Service) -> Result<Vec<StoreAction>, AllocationError> {
     let ports = ports(state, service)?;
     let mut addresses = Addresses::new(state);
@@ -57,7 +57,7 @@ fn vips(
     Ok(vips)
 }
 
-/// The ports of the spec in its order, with numbers.
+/// Returns the spec's ports in their original order, with port numbers assigned.
 fn ports(state: &State, service: &Service) -> Result<Vec<PortConfig>, AllocationError> {
     let mut ports = service.spec.endpoint.ports.clone();
     // Explicitly requested ports go first, so that automatic allocation can't take them.

@@ -15,8 +15,8 @@ use std::ops::RangeInclusive;
 /// Prefix lengths of IPv4 subnets.
 pub(crate) const IPV4_PREFIX_LEN: RangeInclusive<u8> = 8..=29;
 
-/// The network of published ports has every task that publishes a port and is in no network: it
-/// gets more than others.
+/// Prefix length of the ingress network. It is larger than other networks, because it contains
+/// every task that publishes a port and has no other network.
 const INGRESS_PREFIX_LEN: u8 = 20;
 
 /// Ranges that no container can have addresses of, with their names.
@@ -32,8 +32,8 @@ const UNUSABLE: [(Ipv4Net, &str); 5] = [
 struct UsedRange {
     net: IpNet,
     holder: String,
-    /// Only a worker says so, and it claims too much to be believed. It is avoided as long as there
-    /// is another free subnet.
+    /// The range was reported only by a worker that claims implausibly many addresses. It is
+    /// avoided as long as another subnet is free.
     is_doubtful: bool,
 }
 
@@ -84,8 +84,8 @@ pub fn choose(
     Ok(subnets)
 }
 
-/// The placeholder that the store has for a network whose subnets the nodes choose: one address
-/// that nobody can use.
+/// Returns the placeholder stored for a network whose subnets are chosen by the nodes: a single
+/// unusable address.
 fn placeholder(state: &State, taken: &[UsedRange]) -> Result<Subnets, AllocationError> {
     let [.., (reserved, _)] = UNUSABLE;
     let ipv4 = first_free(reserved, 32, taken).ok_or_else(|| AllocationError::NoSubnet {
@@ -159,8 +159,8 @@ fn taken_by_cluster(state: &State, cluster: &Cluster) -> Vec<UsedRange> {
     all
 }
 
-/// The networks of a node's machine. A worker is believed for half of the pools at most, its
-/// narrowest networks first, so that it can't use them up.
+/// Returns the local networks of a node's machine. A worker's report is trusted for at most half of
+/// the pools, smallest networks first, so that a worker can't exhaust the pools.
 fn taken_by_host(node: &Node, cluster: &Cluster) -> Vec<UsedRange> {
     let local = node.description.iter().flat_map(|it| &it.local_networks);
     // A default route is not one of the node's own networks.
@@ -184,8 +184,8 @@ fn taken_by_host(node: &Node, cluster: &Cluster) -> Vec<UsedRange> {
             || overlap(net, mesh::cluster_prefix(cluster.id).into());
         all.push(UsedRange { net, holder: holder.clone(), is_doubtful: is_worker && is_too_much });
     }
-    // Even if a worker's networks are doubted, the subnet around the address that the leader sees
-    // stays free, or the node would be cut off.
+    // Even if a worker's report is not trusted, the subnet around its address as seen by the leader
+    // stays unallocated, or the node would be cut off.
     let seen =
         node.status.addr.parse::<IpAddr>().ok().filter(|_| all.iter().any(|it| it.is_doubtful));
     all.extend(seen.map(|ip| UsedRange { net: ip.into(), holder, is_doubtful: false }));
@@ -256,8 +256,8 @@ fn is_host(subnet: Ipv4Net, address: Ipv4Addr) -> bool {
     subnet.contains(&address) && address != subnet.network() && address != subnet.broadcast()
 }
 
-/// The gateway that the user asks for in the IPv6 subnet, which every IPv4 address must have its
-/// place in.
+/// Validates the requested IPv6 subnet, into which every IPv4 address must map, and returns the
+/// requested gateway.
 fn user_ipv6(
     ipv4: Ipv4Net,
     subnet: Ipv6Net,
@@ -309,7 +309,7 @@ fn from_pools(
     taken: &[UsedRange],
 ) -> Result<Ipv4Net, AllocationError> {
     for pool in &spec.address_pools {
-        // In pools of the user's own, every subnet has the size that was asked for, as in Docker.
+        // In user-defined pools, every subnet has the configured size, as in Docker.
         let prefix_len = if ingress && *pool == DEFAULT_ADDRESS_POOL {
             INGRESS_PREFIX_LEN.min(spec.subnet_prefix_len)
         } else {

@@ -1,5 +1,5 @@
-//! Whether an earlier version still has its images. `is_lost` says whether neither a node nor a
-//! registry has an image.
+//! Checks that an earlier version's images are still available. `is_lost` returns true for an image
+//! that no node and no registry has.
 
 use crate::Failure;
 use shoal_model::ServiceSpec;
@@ -9,7 +9,7 @@ use shoal_model::image::reference::Reference;
 use shoal_model::stack::StackVersion;
 use shoal_store::State;
 
-/// Refuses a return to `version` of a stack if its tasks could not start.
+/// Refuses a rollback to `version` of a stack if its tasks could not start.
 pub fn check_version(
     state: &State,
     version: &StackVersion,
@@ -30,8 +30,8 @@ pub fn check_steering(
     version.map_or(Ok(()), |version| check_spec(state, &version.spec, number, is_lost))
 }
 
-/// Refuses a rollback past a scaling if the images of the previous version are lost. Nodes keep
-/// those of the previous spec, which scaling replaces.
+/// Refuses a rollback that skips over a scaling change if the previous version's images are lost.
+/// Nodes keep the images of the previous spec, and scaling replaces that spec.
 pub fn check_rollback(
     state: &State,
     request: &UpdateService,

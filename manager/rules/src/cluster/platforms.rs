@@ -1,4 +1,4 @@
-//! A cluster of several architectures: for which of them an image is built, on which nodes, and
+//! Multi-architecture clusters: which platforms an image is built for, which nodes build it, and
 //! where it can't run.
 
 use crate::task::capacity::{self, MIB};
@@ -13,19 +13,19 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The maximum number of nodes or platforms that a message names.
 const NAMED_MAX: usize = 3;
 
-/// What a build is taken to need until it has been measured.
+/// The memory that a build is assumed to need until it has been measured.
 const FIRST_BUILD_BYTES: i64 = 512 * MIB;
 
-/// A smaller difference in spare memory is worth the loss of the build cache only if the build
-/// is known to fit then.
+/// The minimum gain in free memory that justifies moving a build to another node and losing its
+/// cache. A smaller gain is enough only if the build is known to fit there.
 const BUILD_STEP_BYTES: i64 = 256 * MIB;
 
-/// How much a build needs a platform, in ascending order.
+/// How necessary it is to build for a platform, in ascending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Demand {
     /// Tasks may run on a node of this platform.
     Useful,
-    /// The user has named the platform, or a node of that platform has the data of a service.
+    /// The user specified the platform, or a node with that platform stores a service's data.
     Required,
 }
 
@@ -111,15 +111,15 @@ fn demands_of(state: &State, user: &ImageUser) -> Vec<(Platform, Demand)> {
         let has_data =
             user.volumes.iter().any(|name| state.volume_by_name(node.id, name).is_some());
         let demand = if has_data { Demand::Required } else { Demand::Useful };
-        // A node that is drained with its data is expected back.
+        // A drained node that still has data is expected to return.
         let counts = has_data || node.spec.availability != Availability::Drain;
         counts.then_some((node.platform()?, demand))
     };
     allowed_nodes(state, &user.constraints).into_iter().filter_map(demand).collect()
 }
 
-/// The node that builds for a platform. The choice stays the same while that node has free memory,
-/// because it has the cache.
+/// Chooses the node that builds for a platform. The same node is chosen as long as it has free
+/// memory, because it has the build cache.
 fn site(state: &State, platform: &Platform, need: i64) -> BuildSite {
     let nodes = state.nodes().map(|node| &**node);
     let is_of_kind = |node: &&Node| node.platform().is_some_and(|own| own.admits(platform));
@@ -159,7 +159,7 @@ fn site(state: &State, platform: &Platform, need: i64) -> BuildSite {
     BuildSite::Foreign { lack }
 }
 
-/// What a user must know about the platforms of a spec whose image or placement is new.
+/// Returns any warning about the platforms of a spec whose image or placement has changed.
 pub(crate) fn warning(
     state: &State,
     spec: &ServiceSpec,
@@ -207,7 +207,8 @@ pub(crate) fn warning(
     }
 }
 
-/// The line of `svc explain` about the nodes that only the image keeps the service from.
+/// Returns the `svc explain` line about nodes that can't run the service only because of its
+/// image's platforms.
 pub fn explain(state: &State, spec: &ServiceSpec) -> Option<String> {
     let placement = &spec.task.placement;
     let mut unfit = allowed_nodes(state, &placement.constraints);
@@ -222,7 +223,8 @@ pub fn explain(state: &State, spec: &ServiceSpec) -> Option<String> {
     })
 }
 
-/// The nodes that have described themselves and satisfy the constraints, whatever their state is.
+/// Returns the nodes that have reported their description and satisfy the constraints, regardless
+/// of their state.
 fn allowed_nodes<'a>(state: &'a State, constraints: &[String]) -> Vec<&'a Node> {
     let Ok(constraints) = constraint::parse(constraints) else { return Vec::new() };
     let described = state.nodes().map(|node| &**node).filter(|node| node.description.is_some());

@@ -3,8 +3,8 @@
 use shoal_model::NodeId;
 use shoal_store::consensus::Member;
 
-/// Tells the user that too few of the `voters` are reachable, and what follows from it. `None`: a
-/// majority is.
+/// Returns a message saying that too few `voters` are reachable, and what the consequences are.
+/// Returns `None` if a majority is reachable.
 pub fn outage(voters: &[Member], name: impl Fn(NodeId) -> String) -> Option<String> {
     let silent = voters.iter().filter(|member| !member.reachable);
     let missing: Vec<_> =
@@ -24,10 +24,12 @@ pub fn outage(voters: &[Member], name: impl Fn(NodeId) -> String) -> Option<Stri
     })
 }
 
-/// Why taking `node` out of Raft would lose quorum; `None`: it may go.
+/// Returns why removing `node` from Raft would lose the quorum, or `None` if it can be removed
+/// safely.
 ///
-/// The members that remain must be at least one, and a majority of them must answer now: a cluster
-/// with three managers of which one is dead may demote the dead one, but not one that is up.
+/// At least one member must remain, and a majority of the remaining members must be reachable now.
+/// For example, if one of three managers is dead, the dead one may be demoted, but not one that is
+/// up.
 pub fn loss(members: &[Member], node: NodeId, name: impl Fn(NodeId) -> String) -> Option<String> {
     if !members.iter().any(|member| member.node_id == node) {
         return None;

@@ -5,12 +5,12 @@ use shoal_store::{State, holds_node};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The fewest nodes that explain all broken paths between nodes that are up. `suspects` has, for
-/// each node, the peers that do not answer its probes.
+/// Returns the fewest nodes that explain all broken paths between nodes that are up. `suspects`
+/// lists, for each node, the peers that do not respond to its probes.
 ///
-/// A path has two ends, and a probe does not show which of them is at fault. So the node with the
-/// most broken paths is blamed. Among equals that is the one that is blamed already, then a worker,
-/// then the one with fewer tasks.
+/// A probe does not show which end of a path is at fault, so the node with the most broken paths is
+/// blamed. Ties go to the node that is already blamed, then to a worker, then to the node with
+/// fewer tasks.
 pub fn unreachable(
     state: &State,
     suspects: &BTreeMap<NodeId, BTreeSet<NodeId>>,

@@ -19,17 +19,18 @@ use shoal_model::volume::{BackupPolicy, Layout, Protection};
 use shoal_model::{Cluster, Timestamp, Volume};
 use std::time::Duration;
 
-/// A backup may begin this long after its time.
+/// How long after its scheduled time a backup may start.
 const BACKUP_DELAY_MAX: Duration = Duration::from_secs(600);
 
-/// For this long a new database may be too busy with its start for the command before its first
-/// backup.
+/// Grace period for the first backup. A new database may be too busy starting up to run the
+/// pre-backup command.
 const FIRST_BACKUP_GRACE: Duration = Duration::from_secs(300);
 
-/// Backups without a schedule count for this long, which leaves a weekly script a day to be late.
+/// How long an unscheduled backup counts as recent. This lets a weekly script be one day late.
 const UNSCHEDULED_AGE_MAX: Duration = DAY.saturating_mul(8);
 
-/// A schedule with longer pauses counts as none. A monthly one stays below this.
+/// A schedule with longer gaps than this counts as no schedule. A monthly schedule is within the
+/// limit.
 const SCHEDULED_PAUSE_MAX: Duration = DAY.saturating_mul(32);
 
 pub(super) fn of_cluster(
@@ -55,7 +56,7 @@ pub(super) fn of_cluster(
     ]
 }
 
-/// `argument` names the volume in a command.
+/// `argument` is how suggested commands refer to the volume.
 pub(super) fn of_volume(
     inputs: &Inputs<'_>,
     subject: &Protected<'_>,
@@ -91,8 +92,9 @@ fn is_of_database(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     inputs.state.volume_claimants(volume).iter().any(|(service, _)| is_database(&service.spec))
 }
 
-/// The notice about a volume that a service writes and nothing backs up. Of several with one name
-/// only the first has it, as a global service has one on every node.
+/// Returns the notice for a volume that a service writes to but that has no backups. If several
+/// volumes share a name, only the first gets the notice, since a global service has one on every
+/// node.
 pub(super) fn not_backed_up(
     inputs: &Inputs<'_>,
     about: &About,
@@ -140,8 +142,8 @@ pub(super) fn not_backed_up(
     Some(finding.graded(Severity::Notice, !replaces_backed_up(inputs, volume)).after(GRACE))
 }
 
-/// Whether a service of the volume has left another one that has backups, so that its backups have
-/// in effect ended.
+/// Whether a service that uses this volume has stopped using an older volume with backups, so that
+/// the service is in effect no longer backed up.
 fn replaces_backed_up(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     let is_user = |name: &String| volume.used_by.iter().any(|slot| slot.service == *name);
     inputs.state.volumes().any(|other| {
@@ -195,8 +197,8 @@ impl Protected<'_> {
         let warning =
             |reason: Sentence| self.about.warning(Kind::BackupLate, &reason, self.command);
         let due = schedule.and_then(|schedule| schedule.next_after(backups.handled_until));
-        // Without a schedule no later backup would ever end the condition, so a failure then counts
-        // only for a day.
+        // Without a schedule, no later backup would ever resolve the condition, so a failure is
+        // then reported only for a day.
         let failure = backups.last_failure.as_ref();
         let failure = failure.filter(|failure| due.is_some() || now.since(failure.at) < DAY);
         if let Some(failure) = failure.and(backups.fault()) {
@@ -298,8 +300,8 @@ impl Protected<'_> {
                 .with_check(Kind::ClusterRehearsalFailed, &sentence!("{what} has failed", what));
             return lasts.then(|| failed.quoting(&failure.reason));
         }
-        // The wait counts from when the leader finds the symptom, and not from the last success. So
-        // a cluster that was off, or was just upgraded, has time to catch up.
+        // The grace period starts when the leader notices the symptom, not at the last success.
+        // This gives a cluster that was switched off, or was just upgraded, time to catch up.
         let overdue =
             self.with_check(Kind::ClusterRehearsalFailed, &sentence!("{what} is overdue", what));
         (due? <= now).then(|| overdue.after(HOUR))
@@ -313,7 +315,8 @@ impl Protected<'_> {
         is_of_database: impl Fn() -> bool,
     ) -> Option<Finding> {
         let size_bytes = backups.last_success.as_ref()?.made.size_bytes;
-        // A database always has files, so it writes them elsewhere.
+        // A database always has files, so an empty backup means that it writes them outside this
+        // volume.
         let is_misplaced = size_bytes == 0 && policy.size_bytes_min.is_none() && is_of_database();
         let shrinkage = backups.shrinkage.clone().or(is_misplaced.then(Default::default))?;
         let trouble = shrinkage.describe(size_bytes, policy.size_bytes_min);
@@ -372,8 +375,8 @@ impl Protected<'_> {
         Some(self.about.warning(Kind::BackupSplit, &reason, self.command).quoting(why).after(GRACE))
     }
 
-    /// Without snapshots the pause grows with the data, and the backups fail once it reaches its
-    /// limit.
+    /// Reports a long pause of the tasks during backups. Without snapshots, the pause grows with
+    /// the data, and backups fail once it reaches its limit.
     fn long_pause(
         &self,
         volume: &Volume,

@@ -8,7 +8,8 @@ use shoal_model::sentence;
 use shoal_model::volume::catalog::Sighting;
 use shoal_model::volume::status::Backups;
 
-/// A restored cluster that has backups, and does not know whether it is a drill.
+/// Reports a restored cluster that has backups but has not been told whether it is a drill or
+/// production.
 pub(super) fn restored(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option<Finding> {
     let at = cluster.spec.restored_at()?;
     let has_backups = cluster.backup_policy.is_some()
@@ -34,7 +35,7 @@ pub(super) fn restored(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) ->
     has_backups.then(|| about.warning(Kind::ClusterRestored, &reason, &command))
 }
 
-/// `argument` names the volume in a command. The cluster's state has none.
+/// `argument` is how suggested commands refer to the volume. There is none for the cluster's state.
 pub(super) fn differences(
     inputs: &Inputs<'_>,
     subject: &Protected<'_>,

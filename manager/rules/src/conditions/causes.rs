@@ -1,7 +1,7 @@
-//! Finds the causes that a single rule can't know, because they lie in other conditions.
+//! Links conditions to their causes in other conditions, which a single rule can't see.
 //!
-//! A wrong link would give a problem the next step of another one. So each link needs evidence in
-//! the state, and what was wrong before a cause began is never its effect.
+//! A wrong link would give one problem the suggested next step of another. So each link needs
+//! evidence in the state, and a problem that began before a cause is never treated as its effect.
 
 use super::inputs::{Finding, GRACE, HOUR, Inputs};
 use crate::problems::needs;
@@ -38,7 +38,8 @@ pub(super) fn link(inputs: &Inputs<'_>, subject: Subject, findings: &mut [Findin
     }
 }
 
-/// A service that `service` needs, and whose outage can explain `symptom`, with the cause of it.
+/// Finds a dependency of `service` whose outage can explain `symptom`, and returns it with the
+/// outage's cause.
 pub(super) fn dead_dependency<'a>(
     inputs: &Inputs<'a>,
     service: &Service,
@@ -62,8 +63,8 @@ fn outer_cause(inputs: &Inputs<'_>, condition: &Condition) -> Option<Cause> {
         (Subject::Node(id), Kind::MemoryLow) => Some(Cause::MemoryLow(id)),
         (Subject::Volume(id), kind) => of_volume(inputs, state.volume(id)?, kind),
         (Subject::Service(id), _) => of_service(inputs, state.service(id)?, condition),
-        // This takes over the cause of `RoutePortsClosed`, which has one only if every ingress node
-        // is down.
+        // This inherits the cause of `RoutePortsClosed`, which only has a cause if every ingress
+        // node is down.
         (Subject::Cluster, Kind::FloatingAddressFailing) => {
             state.condition(Kind::RoutePortsClosed, Subject::Cluster)?.cause
         }
@@ -104,8 +105,9 @@ fn of_service(inputs: &Inputs<'_>, service: &Service, condition: &Condition) -> 
             if let Some(cause) = wanted().find_map(|task| unusable_data(inputs, task)) {
                 return Some(cause);
             }
-            // No other service keeps a task from getting a node or its image, so a dependency is
-            // blamed only if no wanted task was refused a node, and some task has had a container.
+            // A dependency can't prevent a task from being scheduled or pulling its image. So a
+            // dependency is blamed only if no desired task was refused a node, and some task has
+            // had a container.
             let has_run = wanted().all(|task| task.status.refusals.is_empty())
                 && tasks().any(|task| task.status.container.is_some());
             dead_dependency(inputs, service, condition).filter(|_| has_run)?.1
@@ -119,8 +121,8 @@ fn of_service(inputs: &Inputs<'_>, service: &Service, condition: &Condition) -> 
     }
 }
 
-/// A disk can be nearly full for weeks. It explains only the crashes of a service with data that
-/// begin soon after the shortage, without a change of the service in between.
+/// A disk can be nearly full for weeks. So it is blamed only for crashes of a service with data
+/// that begin soon after the shortage, and only if the service was not changed in between.
 fn filled_disk(
     inputs: &Inputs<'_>,
     service: &Service,
@@ -146,11 +148,11 @@ fn unusable_data(inputs: &Inputs<'_>, task: &Task) -> Option<Cause> {
     })
 }
 
-/// Joins what a service reports about its release, its tasks and its routes.
+/// Links a service's conditions about its release, its tasks and its routes to each other.
 fn link_within(inputs: &Inputs<'_>, service: &Service, all: &mut [&mut Condition]) {
     let failed_update = Cause::UpdateFailed(service.id);
     let status = service.update_status.as_ref();
-    // Once a failed version is gone, it explains nothing that is wrong now.
+    // Once a failed version has been rolled back, it can't explain any current problem.
     let is_undone = status.is_some_and(|status| status.state == UpdateState::RollbackCompleted);
     let crashing = crashing(inputs, service);
     let crashes_without_it = crashing.is_some_and(|task| task.spec_version < service.spec_version);
@@ -179,7 +181,8 @@ fn link_within(inputs: &Inputs<'_>, service: &Service, all: &mut [&mut Condition
     }
     let outage = outage.or_else(|| {
         let unanswered = all.iter_mut().find(|it| it.kind == Kind::RouteUnanswered)?;
-        // Tasks that the update has not reached would answer, if nothing else were wrong.
+        // If old tasks remain, the update is not the cause: they would respond unless something
+        // else were wrong.
         let has_old_task = inputs.state.tasks_by_service(service.id).any(|task| {
             task.spec_version < service.spec_version && task.desired == TaskState::Running
         });
@@ -192,8 +195,8 @@ fn link_within(inputs: &Inputs<'_>, service: &Service, all: &mut [&mut Condition
     });
     let Some(outage) = outage else { return };
     for condition in all {
-        // No route works if no task answers, whichever of the two was noticed first. A single path
-        // that fails has a fault of its own, because an outage spares no path.
+        // If no task responds, no route works, regardless of which was noticed first. A single
+        // failing path has a separate cause, because an outage would affect every path.
         let follows = matches!(condition.kind, Kind::RouteFailing | Kind::RouteUnanswered)
             && (outage.severity == Severity::Critical || !predates(inputs, condition, &outage));
         if follows {

@@ -33,8 +33,8 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Option<Finding> {
     Some(about.plain_warning(Kind::NodeCloned, &reason, &command).graded(Severity::Critical, true))
 }
 
-/// Reports the cluster's only manager if it finds its own node down. That manager evidently runs,
-/// but not at the address that nodes call.
+/// Reports the cluster's only manager if it sees its own node as down. The manager is evidently
+/// running, but not at the address that nodes connect to.
 pub(super) fn of_moved_manager(inputs: &Inputs<'_>, node: &Node) -> Option<Finding> {
     let is_alone = matches!(inputs.memory.members.as_slice(), [only] if only.node_id == node.id);
     let manager =

@@ -16,13 +16,13 @@ use shoal_model::{
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A machine that has announced a reboot or a restart may be away for this long.
+/// How long a machine may be unreachable after announcing a reboot or a restart.
 const PLANNED_ABSENCE_MAX: Duration = Duration::from_secs(600);
 
 /// A manager may miss Raft's heartbeats for this long.
 const MANAGER_GRACE: Duration = Duration::from_secs(5);
 
-/// An order of a certificate may go on for this long without a result.
+/// How long a certificate order may be pending without a result.
 const ORDER_GRACE: Duration = Duration::from_secs(600);
 
 pub(super) fn of_cluster(inputs: &Inputs<'_>, cluster: &Cluster) -> Vec<Option<Finding>> {
@@ -44,14 +44,14 @@ fn undelivered(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     });
     let failing: Vec<_> = failing.collect();
     let names = listed(failing.iter().map(|(name, _)| format!("`{name}`")));
-    // The error may name the server, and a receiver's address may be its only secret.
+    // The error may contain the server's address, which may be a receiver's only secret.
     let errors = listed(failing.iter().map(|(_, error)| (*error).clone()));
     let reason = format!("alerts are not delivered to {names}");
     let finding = about.plain_warning(Kind::AlertsUndelivered, &reason, "shoal alert ls");
     (!failing.is_empty()).then(|| finding.quoting(&errors).after(MINUTE))
 }
 
-/// A demoted manager can't take its report back, so only those of managers count.
+/// Only reports from current managers count, because a demoted manager can't withdraw its report.
 fn failing_audit(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option<Finding> {
     let mut troubles = Vec::new();
     for (node_id, trouble) in &cluster.audit.keepers {
@@ -109,7 +109,7 @@ fn fragile_quorum(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     Some(finding.graded(Severity::Notice, missing.iter().all(is_planned)).after(MANAGER_GRACE))
 }
 
-/// All paths make one condition, since one closed port breaks a path to every other node.
+/// All broken paths share one condition, since one closed port breaks the path to every other node.
 fn broken_paths(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option<Finding> {
     let is_up =
         |id: &NodeId| inputs.state.ready_node(*id).is_some_and(|node| !is_restarting(inputs, node));
@@ -124,13 +124,13 @@ fn broken_paths(inputs: &Inputs<'_>, about: &About, cluster: &Cluster) -> Option
     let name = |id: &NodeId| inputs.state.node_name(*id);
     let pairs = pairs.into_iter().map(|(a, b)| format!("`{}` to `{}`", name(a), name(b)));
     let reason = format!("containers have no path through the mesh from {}", listed(pairs));
-    // A node that has died is suspected long before it is declared down.
+    // A dead node fails probes long before it is declared down, so wait for the node timeout.
     let grace = GRACE.max(cluster.heartbeats().down_limit.saturating_mul(2));
     let finding = about.plain_warning(Kind::MeshPathBroken, &reason, "shoal net check");
     Some(finding.caused_by(Some(Cause::MeshPathBroken)).after(grace))
 }
 
-/// All nodes make one condition, since they mostly fail at the same change.
+/// All affected nodes share one condition, since they usually fail on the same change.
 fn stale_network(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
     let nodes = inputs.memory.stale.iter().filter_map(|id| inputs.state.ready_node(*id));
     let nodes = nodes.filter(|node| !is_restarting(inputs, node));
@@ -145,13 +145,13 @@ fn stale_network(inputs: &Inputs<'_>, about: &About) -> Option<Finding> {
         reason.push_str(&format!(": they are too large, mainly those of service `{name}`"));
         command = format!("shoal svc inspect {name}");
     }
-    // A node that has died applies nothing either, until it is declared down.
+    // A dead node applies no changes either, so wait until it would be declared down.
     let grace = GRACE.max(inputs.state.cluster()?.heartbeats().down_limit);
     let finding = about.plain_warning(Kind::NetworkStale, &reason, &command);
     Some(finding.graded(Severity::Critical, true).after(grace))
 }
 
-/// Whether the node has announced its absence, and not too long ago.
+/// Whether the node has recently announced a reboot or a restart.
 pub(super) fn is_restarting(inputs: &Inputs<'_>, node: &Node) -> bool {
     let is_held = node.hold_until.is_some() && !node.is_down();
     (is_held || node.is_shutting_down())
@@ -197,12 +197,12 @@ pub(super) fn of_node(inputs: &Inputs<'_>, node: &Node) -> Vec<Option<Finding>> 
     vec![
 clones::of_node(inputs, node),
         node.is_down().then(|| {
-            // The tasks that are still wanted there are those that could not move.
+            // Tasks that should still be running on the node are those that could not be moved.
             if inputs.state.tasks_by_node(node.id).any(|task| task.desired == TaskState::Running) {
                 return down("is down", "ps --filter desired-state=running");
             }
-            // The next step is only a help text, because no command starts a machine, and only its
-            // owner knows the address of a new one.
+            // The next step only shows help, because no command can start a machine, and only its
+            // owner knows a replacement's address.
             absent("is down", "shoal machine replace --help")
         }),
         node.disk_shortage().map(|shortage| {
@@ -226,8 +226,8 @@ files_set_aside(inputs, &about, node),
     ]
 }
 
-/// The copies may be of any stack, so their names are only quoted. A standby that was replaced
-/// while it was away has such a copy too, which is only a notice.
+/// The copies may belong to any stack, so their names go only into the excerpt, not the reason. A
+/// standby that was replaced while it was unreachable also has such a copy, which is only a notice.
 fn unknown_copies(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Finding> {
     let copies = node.data.strays.iter().filter_map(|found| {
         let (id, _) = found.marker.filter(|(_, epoch)| *epoch == UNKNOWN_COPY_EPOCH)?;
@@ -270,16 +270,16 @@ fn disk_filled(inputs: &Inputs<'_>, about: &About, node: &Node, command: &str) -
     let fillers = Sentence::join(each, ", ");
     let reason =
         sentence!("the disk of node `{about}` was being filled by {fillers}", about, fillers);
-    // The condition is critical if the disk is still short and a filler was only named, because
-    // then only a person can keep the data from running out of disk space.
+    // The condition is critical if disk space is still low and something that fills the disk was
+    // only reported, not stopped. Then only a person can keep the data from running out of space.
     let goes_on =
         node.disk_shortage().is_some() && all.any(|it| it.remedy == DiskRemedy::OnlyNamed);
     let finding = about.warning(Kind::DiskFilled, &reason, &Sentence::public(command));
     Some(finding.graded(Severity::Critical, goes_on))
 }
 
-/// Reports a project that a move has stopped in Docker but has not deployed. The report ends once
-/// the stack has services, because their conditions then say what is wrong.
+/// Reports a project that was stopped in Docker for a move to Shoal, but has not been deployed. The
+/// condition ends once the stack has services, because their own conditions then say what is wrong.
 fn unfinished_move(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Finding> {
     let mut projects = node.description.as_ref()?.unfinished_moves.iter();
     let name = projects.find(|name| inputs.state.services_of_stack(name).is_empty())?;
@@ -294,9 +294,9 @@ fn unfinished_move(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Fi
     Some(about.warning(Kind::MoveUnfinished, &reason, &command).after(GRACE))
 }
 
-/// Reports modified copies of uploaded bind mounts that the node keeps and no service mounts. The
-/// names of their volumes would confirm a guess at the files, so they go into the quote and not
-/// into the reason.
+/// Reports modified copies of uploaded bind mounts that the node retains but no service mounts.
+/// Their volume names could be used to confirm a guess at the files' content, so they go into the
+/// excerpt, not the reason.
 fn files_set_aside(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Finding> {
     let volumes = report::set_aside(inputs.state, node.id);
     (!volumes.is_empty()).then(|| {
@@ -313,7 +313,7 @@ fn files_set_aside(inputs: &Inputs<'_>, about: &About, node: &Node) -> Option<Fi
 pub(super) fn of_certificate(inputs: &Inputs<'_>, certificate: &Certificate) -> Option<Finding> {
     let (reason, quote) = certificate.problem_and_quote(inputs.now)?;
     let about = inputs.about(Subject::Certificate(certificate.id), &certificate.name, None);
-    // A host is a valid DNS name, perhaps with a star, so single quotes make it safe for a shell.
+    // A host is a valid DNS name, possibly with a `*`, so single quotes make it safe for a shell.
     let command = format!("shoal cert inspect '{}'", certificate.name);
     let is_ending = certificate.issued.as_ref().is_some_and(|issued| {
         issued.not_after.since(inputs.now) <= issued.not_after.since(issued.not_before) / 20

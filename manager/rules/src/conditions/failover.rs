@@ -8,10 +8,10 @@ use shoal_model::monitoring::sentence::{Sentence, ToSentence as _};
 use shoal_model::sentence;
 use std::time::Duration;
 
-/// A standby may take this long for the images of a release before anybody is told.
+/// How long a standby may take to get a release's images before that is reported.
 const IMAGES_GRACE: Duration = Duration::from_secs(5 * 60);
 
-/// `argument` names the volume in a command.
+/// `argument` is how suggested commands refer to the volume.
 pub(super) fn of(
     inputs: &Inputs<'_>,
     about: &About,
@@ -70,7 +70,7 @@ fn split_copies(
         let reason = sentence!("{start}, as {why}", start, why = failover::lacks_copies(bare));
         return Some(about.warning(Kind::CopiesSplit, &reason, command).after(GRACE));
     }
-    // A volume without any whole copy has a condition of its own.
+    // A volume without any complete copy gets a separate condition.
     let is_copied =
         others.iter().chain([&volume]).all(|member| member.whole_copies().next().is_some());
     let has_instant =

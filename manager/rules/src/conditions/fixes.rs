@@ -1,8 +1,8 @@
 //! The suggested fix (`Cure`) for a condition.
 //!
 //! A suggested fix is never stored, and the cluster never applies it. It is derived for each status
-//! request, so that a client can offer it as a button. It loses no data, and the leader would
-//! accept its request in the state that it was derived from. A condition has none while its fix is
+//! request, so that a client can offer it as a button. It never loses data, and the leader would
+//! accept it in the state that it was derived from. A condition has no suggested fix while a fix is
 //! already in progress, or if a person has to investigate first.
 
 use crate::data::volumes::changes::{backup_obstacle, has_orphaned_command};
@@ -13,7 +13,7 @@ use shoal_model::stack::{Member, Stage};
 use shoal_model::{Service, Volume};
 use shoal_store::State;
 
-/// A request that helps against a condition. Unless it says otherwise, it is about the condition's
+/// A request that may resolve a condition. Unless stated otherwise, it applies to the condition's
 /// subject.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cure {
@@ -70,15 +70,16 @@ fn of_service(state: &State, service: &Service, kind: Kind) -> Option<Cure> {
             let overlap = service.spec.schedule.as_ref()?.overlap;
             (!service.runs.is_busy(overlap)).then_some(Cure::RunJob)
         }
-        // The old version still runs beside a canary, so the way back is always open.
+        // The old version keeps running alongside a canary, so aborting is always possible.
         Kind::RouteFailing => service.canary().map(|_| abort(state, service)),
         Kind::UpdateStuck => can_go_back(service).then(|| abort(state, service)),
         _ => None,
     }
 }
 
-/// A service with data never goes back by one click, because the old version may not understand
-/// what the new one wrote. An update that a user has paused is as that user wants it.
+/// Whether to suggest a rollback. It is never suggested for a service with data, because the old
+/// version may not understand what the new one wrote. An update that a user has paused is left
+/// alone.
 fn can_go_back(service: &Service) -> bool {
     let Some(status) = &service.update_status else { return false };
     let Some(last_good) = service.history.last_completed() else { return false };
@@ -87,9 +88,9 @@ fn can_go_back(service: &Service) -> bool {
     is_unfinished && !status.state.is_rollback() && !status.held && !has_data
 }
 
-/// Chooses whether to abort the service's update or its stack's deployment. The services of a
-/// running deployment go back together, but after a migration they do so only while a canary is
-/// undecided.
+/// Chooses between aborting the service's update and aborting its stack's deployment. The services
+/// of a running deployment are rolled back together. Once a migration has run, that applies only
+/// while a canary is still undecided.
 fn abort(state: &State, service: &Service) -> Cure {
     let stack = service.stack().and_then(|name| state.stack_by_name(name));
     let goes_with_stack = stack.is_some_and(|stack| {
@@ -131,7 +132,8 @@ fn of_volume(state: &State, volume: &Volume, kind: Kind) -> Option<Cure> {
     }
 }
 
-/// Whether the settings allow a backup at one instant with the other volumes that its task writes.
+/// Whether the settings allow a crash-consistent backup together with the other volumes that its
+/// task writes.
 fn can_share_an_instant(state: &State, volume: &Volume) -> bool {
     let mut others = volume.status.together.iter().filter_map(|id| state.volume(*id));
     volume.policy.backup.as_ref().is_some_and(|policy| !policy.pause_max.is_zero())

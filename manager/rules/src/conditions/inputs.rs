@@ -1,4 +1,4 @@
-//! What the rules are given, and what they return.
+//! The inputs and outputs of the condition rules.
 
 use crate::arguments::{self, is_plain};
 use crate::ingress::dns_lookups::Lookups;
@@ -22,7 +22,7 @@ use std::time::Duration;
 pub(super) const GRACE: Duration = Duration::from_secs(10);
 pub(super) const MINUTE: Duration = Duration::from_secs(60);
 pub(super) const HOUR: Duration = Duration::from_secs(3_600);
-/// A single failure that nothing will ever resolve is shown for this long.
+/// How long a one-time failure is shown if nothing will ever resolve it.
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 /// The inputs of the rules.
@@ -34,7 +34,7 @@ pub struct Inputs<'a> {
     pub now: Timestamp,
 }
 
-/// What only the leader knows.
+/// State that exists only in the leader's memory.
 #[derive(Debug, Clone, Default)]
 pub struct Memory {
     pub members: Vec<Member>,
@@ -53,11 +53,11 @@ pub struct Finding {
     pub grace: Duration,
 }
 
-/// The words that say why something is wrong.
+/// The explanation of why something is wrong.
 pub(super) enum Why {
-    /// Shoal's own words, with nothing in them but names and numbers.
+    /// Text written by Shoal, in which only names and numbers vary.
     Own(Sentence),
-    /// A text that may repeat a task, a node or another program.
+    /// Text that may contain output from a task, a node or another program.
     Quoted(String),
 }
 
@@ -68,7 +68,7 @@ impl From<&Refusal> for Why {
     }
 }
 
-/// Makes the findings of one subject.
+/// Builds the findings for one subject.
 #[derive(Clone)]
 pub(super) struct About {
     subject: Subject,
@@ -81,7 +81,7 @@ pub(super) struct About {
     cause: Option<Cause>,
 }
 
-/// What is backed up, for the texts of its conditions.
+/// Describes the object being backed up, for use in the texts of its conditions.
 pub(super) struct Protected<'a> {
     pub(super) about: &'a About,
     /// Such as "volume `data` on `node`".
@@ -98,7 +98,8 @@ impl Inputs<'_> {
         About { subject, name: name.to_owned(), stack, now: self.now, suspect: None, cause: None }
     }
 
-    /// The first of these nodes that is down, as a cause. It stays the cause when it is removed.
+    /// Returns the first of these nodes that is down, as a cause. The node remains the cause after
+    /// it is removed.
     pub(super) fn dead_node(&self, nodes: impl IntoIterator<Item = NodeId>) -> Option<Cause> {
         let is_down = |id: &NodeId| self.state.node(*id).is_none_or(|node| node.is_down());
         nodes.into_iter().find(is_down).map(Cause::NodeDown)
@@ -106,8 +107,8 @@ impl Inputs<'_> {
 }
 
 impl About {
-    /// Makes findings that name the outage of another service as their likely cause, and lead
-    /// there.
+    /// Returns a builder whose findings give another service's outage as their likely cause, and
+    /// point the user to that service.
     pub(super) fn suspecting(&self, service: &Service, cause: Option<Cause>) -> Self {
         let suspect = is_plain(&service.spec.name).then(|| service.to_sentence());
         Self { suspect, cause, ..self.clone() }
@@ -135,8 +136,8 @@ impl About {
         Finding { condition, grace: Duration::ZERO }
     }
 
-    /// A warning about the cluster, a node or a certificate. The status lists it only for readers
-    /// who see every stack, so its names need no marks.
+    /// Creates a warning about the cluster, a node or a certificate. Only readers who can see every
+    /// stack get it, so the names in it need not be marked for redaction.
     pub(super) fn plain_warning(
         &self,
         kind: ConditionKind,
@@ -146,7 +147,7 @@ impl About {
         self.warning(kind, &Sentence::unmarked(reason), &Sentence::unmarked(command))
     }
 
-    /// A warning whose reason goes on with `why`, or that quotes it.
+    /// Creates a warning with `why` either appended to its reason or attached as an excerpt.
     pub(super) fn explained(
         &self,
         kind: ConditionKind,
@@ -163,7 +164,8 @@ impl About {
         }
     }
 
-    /// The subject as an argument of a command, if no other object of its kind can have its name.
+    /// Formats the subject as a command argument. Only for subjects whose names are unique within
+    /// their kind.
     pub(super) fn argument(&self) -> Sentence {
         if is_plain(&self.name) {
             self.to_sentence()
@@ -180,7 +182,7 @@ impl ToSentence for About {
 }
 
 impl Finding {
-    /// Adds a text that may repeat a task, a node or another program.
+    /// Attaches an excerpt, which may contain output from a task, a node or another program.
     pub(super) fn quoting(self, text: &str) -> Self {
         Self { condition: self.condition.quoting(text), ..self }
     }
@@ -210,7 +212,7 @@ impl Finding {
     }
 }
 
-/// The first few items with commas between them, and the number of the others.
+/// Joins the first few items with commas, and adds the number of remaining items.
 pub fn listed(items: impl IntoIterator<Item = String>) -> String {
     shortlist(items.into_iter().map(Sentence::unmarked)).to_string()
 }

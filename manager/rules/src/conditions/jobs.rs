@@ -9,16 +9,17 @@ use shoal_model::sentence;
 use shoal_model::{Service, TaskState};
 use std::time::Duration;
 
-/// A failed task is wanted for a moment before it gets its successor.
+/// Grace period for a failed task, which briefly remains the desired task until its replacement is
+/// created.
 const RETRY_GRACE: Duration = Duration::from_secs(2);
 
-/// A run hangs once it has taken this many times as long as the longest one that has completed.
+/// A run counts as hanging once it has taken this many times as long as the longest completed run.
 const SLOWNESS_MAX: u32 = 3;
 
-/// A run may begin this long after its time.
+/// How long after its scheduled time a run may start.
 const DELAY_MAX: Duration = Duration::from_secs(300);
 
-/// An ordinary change of leader takes at most this long, and may cost a very frequent job a run.
+/// The maximum duration of a normal leader change, during which a very frequent job may miss a run.
 const ELECTION: Duration = Duration::from_secs(3);
 
 pub(super) fn of(
@@ -106,7 +107,8 @@ fn slow_run(
     let run = runs.find(RunState::Running)?;
     let completed = runs.log.iter().filter(|it| it.state == RunState::Completed);
     let longest = completed.filter_map(|it| Some(it.ended_at?.since(it.started_at?))).max();
-    // A run by hand may begin just before a scheduled time, so the period is measured after that.
+    // A manual run may start just before a scheduled time, so the period is measured between the
+    // next two scheduled times.
     let next = schedule.next_after(run.due);
     let period = next.and_then(|next| Some(schedule.next_after(next)?.since(next)));
     let limit = match longest {

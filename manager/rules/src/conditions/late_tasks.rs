@@ -8,11 +8,11 @@ use shoal_model::{Service, Task, TaskState};
 use shoal_store::{State, holds_node};
 use std::time::Duration;
 
-/// Most tasks serve within this time, beyond the start period of their spec.
+/// Most tasks are serving within this time, in addition to the start period in their spec.
 const USUAL_START: Duration = Duration::from_secs(20);
 
-/// Reports a release that waits too long for a new task. A task that has a node may only be slow,
-/// so for it the condition is a notice at first.
+/// Reports a release that has waited too long for a new task. A task that is assigned to a node may
+/// just be slow, so in that case the condition starts as a notice.
 pub(super) fn of(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let state = inputs.state;
     if !is_being_released(state, service) {

@@ -1,16 +1,16 @@
 //! Derives the conditions (current problems) as a pure function of the store, the leader's memory
 //! and the time.
 //!
-//! docs/reference/conditions.md has the rules. `loops::conditions` keeps the store in line with
-//! them, and `lost_quorum` adds the one condition that no leader can write. Nothing is ever decided
-//! by a condition.
+//! docs/reference/conditions.md describes the rules. `loops::conditions` keeps the stored
+//! conditions in sync with them, and `lost_quorum` adds the one condition that no leader can write.
+//! No decision ever depends on a condition.
 //!
 //! A reason says what has happened, `meaning` what that means for users and data, and the
 //! command is the next step. `recovery` has the text for a condition that has been resolved.
 //!
-//! A reason holds no age and no counter that keeps growing, because each new text is a write.
-//! Every user can read it, so what a task, a node or another program has said never goes into it,
-//! but into `Finding::quoting`.
+//! A reason never contains an age or a growing counter, because each change of its text is a store
+//! write. Every user can read the reason, so output from a task, a node or another program goes
+//! into `Finding::quoting` instead.
 //!
 //! The texts about a service or a volume are `Sentence`s, so that names can be hidden from a
 //! reader. What other code needs to know goes into `Finding::involving` and `Finding::caused_by`.
@@ -52,7 +52,7 @@ pub use replicas::{Replicas, replicas};
 use shoal_model::monitoring::condition::Subject;
 use shoal_store::State;
 
-/// What is wrong with one subject now. An object that is gone has no findings.
+/// Returns the current problems of one subject. A deleted object has none.
 pub fn derive(inputs: &Inputs<'_>, subject: Subject) -> Vec<Finding> {
     let state = inputs.state;
     let found = match subject {

@@ -1,4 +1,4 @@
-//! The rule for a route that has no task which answers.
+//! The rule for a route that has no responding task.
 
 use super::inputs::{About, Finding, Inputs, listed, listed_names};
 use super::replicas::start_period;
@@ -20,8 +20,8 @@ use std::time::Duration;
 /// A restart of a program, or a long request that keeps its only worker busy, is usually over
 /// within this time.
 const OUTAGE_GRACE: Duration = Duration::from_secs(15);
-/// A program may run for this long before it listens, beyond its start period. [`OUTAGE_GRACE`]
-/// follows.
+/// How long a program may run before it listens, in addition to its start period. [`OUTAGE_GRACE`]
+/// starts after that.
 const START_MAX: Duration = Duration::from_secs(45);
 
 /// `is_reported`: another critical condition says already why no task serves.
@@ -34,8 +34,8 @@ pub(super) fn unanswered(
     let state = inputs.state;
     let routes = state.routes_of(service.id).map(|route| route.spec);
     let mut routes = Vec::from_iter(routes.filter(|route| route.task_port().is_some()));
-    // Once the condition has begun, only an answer ends it: neither a new task does, nor another
-    // condition.
+    // Once the condition has begun, only a response from a task resolves it. A new task or another
+    // condition does not.
     let has_begun = state.condition(Kind::RouteUnanswered, Subject::Service(service.id)).is_some();
     if routes.is_empty()
         || service.spec.is_scaled_to_zero()
@@ -95,8 +95,8 @@ pub(super) fn unanswered(
     Some(finding.graded(Severity::Critical, true).after(OUTAGE_GRACE))
 }
 
-/// A route whose settings keep every request from its tasks. A deployment that still runs may
-/// bring the service that is missing.
+/// Reports a route whose settings prevent any request from reaching its tasks. A running deployment
+/// may still create the missing service.
 pub(super) fn blocked(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let state = inputs.state;
     let stack = service.stack().and_then(|name| state.stack_by_name(name));
@@ -111,7 +111,7 @@ pub(super) fn blocked(inputs: &Inputs<'_>, about: &About, service: &Service) -> 
     Some(finding.graded(Severity::Critical, true).after(OUTAGE_GRACE))
 }
 
-/// Why the proxies can't reach the route's service, or the one that it asks about each request.
+/// Returns why the proxies can't reach the route's service, or its forward auth service.
 pub fn obstacle(state: &State, service: &Service, route: &RouteSpec) -> Option<String> {
     let without_address = |service: &Service| {
         let name = &service.spec.name;

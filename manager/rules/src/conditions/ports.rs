@@ -1,5 +1,5 @@
-//! The rule for the ports of ingress nodes. All nodes make one condition, since one mistake usually
-//! closes them all.
+//! The rule for the ports of ingress nodes. All nodes share one condition, since one mistake
+//! usually closes the ports on all of them.
 
 use super::cluster::is_restarting;
 use super::inputs::{Finding, Inputs, listed};

@@ -1,5 +1,5 @@
-//! The rules for the DNS records of the routes' names. Each has one condition for all names, as
-//! they share their cause.
+//! The rules for the DNS records of route host names. Each rule produces one condition for all
+//! names, since they share a cause.
 
 use super::cluster::is_restarting;
 use super::inputs::{Finding, GRACE, Inputs, MINUTE, listed};
@@ -34,8 +34,8 @@ pub(super) fn of_cluster(inputs: &Inputs<'_>) -> Vec<Option<Finding>> {
     vec![taken(inputs, &with(NameState::Taken)), failing]
 }
 
-/// The user's own records lead to a node that is dead or gone. The reason has the changes for the
-/// names that are worst off, and the command lists all.
+/// Reports user-managed records that point to a dead or removed node. The reason lists the changes
+/// needed for the worst-affected names, and the command lists all of them.
 pub(super) fn stale(inputs: &Inputs<'_>) -> Option<Finding> {
     let lookups = &inputs.memory.lookups;
     let is_back_soon = |owner: &Owner| {
@@ -117,7 +117,8 @@ fn waiting(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
     Some(about.plain_warning(Kind::DnsRecordsFailing, &reason, "shoal ingress ls").after(GRACE))
 }
 
-/// The records name only nodes that are out of service, although others serve.
+/// Reports records that point only to nodes that are out of service, although other nodes are
+/// serving.
 fn stranded(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
     let ingress_nodes = inputs.state.ingress_nodes()?;
     let serving = ingress_nodes.in_service();
@@ -138,8 +139,9 @@ fn stranded(inputs: &Inputs<'_>, names: &[&DnsName]) -> Option<Finding> {
     Some(finding.graded(Severity::Critical, addresses.is_empty()).after(GRACE))
 }
 
-/// Reports the confirmed addresses at which no proxy answers. Such an address stays in the DNS
-/// records, because the operator has confirmed it, and clients may reach what the cluster can't.
+/// Reports confirmed addresses at which no proxy responds. Such an address stays in the DNS
+/// records, because the operator has confirmed it, and clients may be able to reach it even if the
+/// cluster can't.
 fn silent(inputs: &Inputs<'_>) -> Option<Finding> {
     let silent = silent_addresses(&inputs.memory.ingress);
     silent.first()?;

@@ -10,9 +10,9 @@ use shoal_model::primitives::schedule::RunState;
 use shoal_model::{Service, TaskState, Timestamp};
 use shoal_store::State;
 
-/// The condition as it appears in its "resolved" alert: the reason says what has recovered, and
-/// there is neither a quote nor a command. The fields by which receivers match it with its
-/// beginning stay.
+/// Returns the condition as it appears in its "resolved" alert: the reason says what has recovered,
+/// and there is no excerpt or command. The fields that receivers use to match it with the original
+/// alert are unchanged.
 pub fn ended(state: &State, condition: &Condition) -> Condition {
     let Condition { kind, subject, severity, since, .. } = *condition;
     let reason = reason(state, condition);
@@ -23,7 +23,8 @@ pub fn ended(state: &State, condition: &Condition) -> Condition {
     ended
 }
 
-/// It has no colon, because a cluster below feature level 9 takes all that follows one for a quote.
+/// The reason contains no colon, because below feature level 9 everything after a colon is treated
+/// as an excerpt.
 fn reason(state: &State, condition: &Condition) -> String {
     let name = &condition.name;
     let (subject, exists) = match condition.subject {
@@ -107,8 +108,8 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::VolumeInDoubt => now("no longer has conflicting data"),
         Kind::AlertsUndelivered => now("no longer has a receiver that refuses its alerts"),
         Kind::AuditFailing => now("has no trouble with its audit records any more"),
-        // This condition ends only with time. Nothing shows that the disk is sound, so no success
-        // is claimed.
+        // This condition only ends by expiring. Nothing shows that the disk is healthy, so no
+        // success is claimed.
         Kind::ManagerLogDamaged => None,
         Kind::ProjectFilesWritten => {
             now("is no longer reported for writes to uploaded bind mounts")
@@ -130,8 +131,8 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
         Kind::FloatingAddressFailing => now("no longer has a failing floating IP"),
         Kind::DnsRecordStale => now("no longer has a DNS name that points to a lost node"),
         Kind::DnsNameTaken | Kind::DnsRecordsFailing => now("no longer has this DNS problem"),
-        // These end with time or with a changed setting as often as with a success, or reach no
-        // alert.
+        // These either trigger no alert, or end by expiring or by a settings change as often as by
+        // a success.
         Kind::UpdateRolledBack
         | Kind::JobMissed
         | Kind::SecondWriter
@@ -151,7 +152,7 @@ fn success(state: &State, condition: &Condition, it: &str) -> Option<String> {
     }
 }
 
-/// Whether a run of the job has completed at a time that `is_new`.
+/// Whether a run of the job has completed at a time for which `is_new` returns true.
 fn has_completed(state: &State, job: &Service, is_new: impl Fn(Timestamp) -> bool) -> bool {
     if job.spec.schedule.is_some() {
         let mut completed = job.runs.log.iter().filter(|run| run.state == RunState::Completed);

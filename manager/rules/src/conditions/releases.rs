@@ -18,8 +18,8 @@ pub(super) fn add_to(condition: &mut Condition, state: &State) {
     }
 }
 
-/// Whether a service of the stack waits for a dead node with its data. That explains more than any
-/// release.
+/// Whether a service of the stack is waiting for a dead node that has its data. That is a more
+/// likely cause than any release.
 fn has_lost_a_node(state: &State, stack: &Stack) -> bool {
     let dead = state.nodes().filter(|node| node.is_down());
     dead.flat_map(|node| state.volumes_by_node(node.id)).any(|volume| {
@@ -30,7 +30,8 @@ fn has_lost_a_node(state: &State, stack: &Stack) -> bool {
     })
 }
 
-/// After a rollback, the version that was taken back is named too.
+/// Describes the latest release. After a rollback, it also mentions the version that was rolled
+/// back.
 fn latest(stack: &Stack) -> Option<String> {
     let current = &stack.current;
     let before = stack.earlier.iter().rfind(|version| version.number != current.number);

@@ -10,8 +10,9 @@ use shoal_model::sentence;
 use shoal_model::spec::placement::Together;
 use shoal_model::spec::replica_group::DETECTED_MEMBERS_MIN;
 
-/// Reports a group's majority on one node, at the first service of that group. It is only a notice
-/// for a detected group that is co-located on purpose, or has too few nodes to spread over.
+/// Reports that a majority of a group is on one node, as a condition of the group's first service.
+/// It is only a notice if the group was detected automatically and is either co-located on purpose
+/// or has too few nodes to spread over.
 pub(super) fn colocated(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let state = inputs.state;
     let group = state.replica_group(service)?;

@@ -13,8 +13,8 @@ use shoal_store::{State, holds_node};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A task that makes no progress for this long, beyond what its spec grants, no longer starts or
-/// stops normally.
+/// A task that makes no progress for this long, in addition to the time that its spec allows,
+/// counts as stuck starting or stopping.
 pub(super) const STEP_MAX: Duration = Duration::from_secs(600);
 
 /// The replicas of a service, without a canary.
@@ -27,7 +27,7 @@ pub struct Replicas {
     pub desired: u64,
 }
 
-/// The tasks of one place, oldest first. At least one is wanted or still has a container.
+/// The tasks of one replica, oldest first. At least one is desired or still has a container.
 pub(super) struct ReplicaTasks<'a> {
     state: &'a State,
     tasks: Vec<&'a Task>,
@@ -35,8 +35,8 @@ pub(super) struct ReplicaTasks<'a> {
 
 /// Counts the replicas of a service. `None` for a job, and for a service that is being removed.
 ///
-/// A replica counts as ready only while its node is in contact. The rules of conditions are more
-/// patient, and wait until that node is declared down.
+/// A replica counts as ready only while its node is reachable. The condition rules are more
+/// tolerant, and wait until the node is declared down.
 pub fn replicas(state: &State, service: &Service) -> Option<Replicas> {
     let is_counted = service.spec.job.is_none() && !service.pending_delete;
     is_counted.then(|| {
@@ -84,8 +84,8 @@ pub(super) fn places<'a>(state: &'a State, service: &Service) -> Vec<ReplicaTask
     open.collect()
 }
 
-/// The full disk that keeps a task from getting a node. A refusal does not name its nodes, so of
-/// several full disks none is blamed.
+/// Returns the full disk that prevents a task from being scheduled. A scheduler refusal does not
+/// list its nodes, so if several disks are full, none is blamed.
 pub(super) fn full_disk(state: &State, task: &Task) -> Option<Cause> {
     let has = |kind: RefusalKind| task.status.refusals.iter().any(|it| it.filter == kind);
     // A task that is too large for other nodes may be too large for the node with the full disk
@@ -98,7 +98,7 @@ pub(super) fn full_disk(state: &State, task: &Task) -> Option<Cause> {
     full.next().is_none().then_some(Cause::DiskLow(first.id))
 }
 
-/// The time for its start that the task's spec grants.
+/// Returns the startup time that the task's spec allows.
 pub(super) fn start_period(task: &Task) -> Duration {
     let health_ns =
         task.spec.container.healthcheck.as_ref().map(|healthcheck| healthcheck.start_period_ns);
@@ -124,8 +124,7 @@ impl<'a> ReplicaTasks<'a> {
         })
     }
 
-    /// After a restore of the cluster, the state of a node is that of the backup until the node has
-    /// reported.
+    /// After a cluster restore, a node's state comes from the backup until the node has reported.
     fn is_known_to_serve(&self) -> bool {
         let mut nodes = self.serving().filter_map(|task| self.state.ready_node(task.node_id?));
         nodes.any(|node| !node.data.owes_report)
@@ -137,8 +136,8 @@ impl<'a> ReplicaTasks<'a> {
             && !self.serves()
     }
 
-    /// Whether the replica is on its ordinary way to serving, as in a deployment, a drain or a
-    /// failover.
+    /// Whether the replica is making normal progress towards serving, as during a deployment, a
+    /// drain or a failover.
     pub(super) fn is_under_way(&self, now: Timestamp) -> bool {
         let is_stopping = |task: &Task| {
             let grace_ns = task.spec.container.stop_grace_period_ns.unwrap_or(0);
@@ -152,8 +151,8 @@ impl<'a> ReplicaTasks<'a> {
             || self.wanted().any(|task| self.is_starting(task, now) || self.is_resting(task))
     }
 
-    /// What keeps the replica from serving, in the words of the scheduler or of a node, and as a
-    /// `Cause` if one is known.
+    /// Returns what prevents the replica from serving, as reported by the scheduler or a node, and
+    /// a `Cause` if one is known.
     pub(super) fn obstacle(&self) -> Option<(Why, Option<Cause>)> {
         let newest = self.wanted().next_back().or(self.tasks.last().copied())?;
         if let Some((node_id, words)) = self.drained_holder(newest) {
@@ -246,8 +245,8 @@ impl<'a> ReplicaTasks<'a> {
             && now.since(task.advanced_at.unwrap_or(task.meta.created_at)) < limit
     }
 
-    /// A program that does its work, exits, and is started again after a long `--restart-delay` is
-    /// a common timer.
+    /// Whether the task is waiting between runs. A program that does its work, exits, and is
+    /// restarted after a long `--restart-delay` is a common way to run periodic work.
     fn is_resting(&self, task: &Task) -> bool {
         let delay = Duration::from_nanos(task.spec.restart.delay_ns.unwrap_or(0));
         let went_well = match task.status.exits.last() {

@@ -9,14 +9,15 @@ use shoal_model::monitoring::sentence::Sentence;
 use shoal_model::sentence;
 use std::time::Duration;
 
-/// Within this time a bad release is taken back, or the whole route is found to fail.
+/// Grace period for a failing path. Within this time, either a bad release is rolled back or the
+/// whole route is found to be failing.
 const PATH_GRACE: Duration = Duration::from_secs(15);
 
 /// Reports a service that fails a large share of its requests. The finding needs no grace period,
-/// because the alarm behind it is raised only after one.
+/// because the underlying alarm already has one.
 pub(super) fn failing(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let alarm = inputs.failing.services.get(&service.id);
-    // The alarm about a canary can be older than its abort.
+    // An alarm about a canary may remain after the canary was aborted.
     let Some(alarm) = alarm.filter(|alarm| alarm.route.is_some() || service.canary().is_some())
     else {
         return inherited(inputs, Kind::RouteFailing, service);
@@ -41,7 +42,7 @@ pub(super) fn failing(inputs: &Inputs<'_>, about: &About, service: &Service) -> 
     Some(finding.graded(Severity::Critical, is_out))
 }
 
-/// Paths can hold tokens, so they are only quoted.
+/// Paths can contain tokens, so they go only into the excerpt, not the reason.
 pub(super) fn failing_paths(
     inputs: &Inputs<'_>,
     about: &About,

@@ -7,8 +7,8 @@ use shoal_model::monitoring::sentence::Sentence;
 use shoal_model::sentence;
 use std::time::Duration;
 
-/// A proof is overdue after a quarter of its period, or twice the time that the last one took, and
-/// at least this long.
+/// A restore test is overdue after a quarter of its period, or twice the duration of the last test,
+/// but never sooner than this.
 const DELAY_MIN: Duration = Duration::from_secs(600);
 
 pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Option<Finding> {

@@ -8,7 +8,7 @@ use shoal_model::route::traefik::LabelRouteState;
 use shoal_model::sentence;
 use std::collections::BTreeSet;
 
-/// Reports the routers that Traefik's labels leave closed. A router that Traefik did not serve
+/// Reports the routers in Traefik labels that are closed. A router that Traefik did not serve
 /// either is probably closed on purpose, so that is only a notice, unless an upgrade has just
 /// closed it.
 pub(super) fn closed(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {

@@ -86,7 +86,8 @@ fn explain(about: &About) -> Sentence {
     sentence!("shoal svc explain {argument}", argument = about.argument())
 }
 
-/// Tasks that ended before this crash loop are left out by their time.
+/// Returns the command that shows the logs. `--since` excludes tasks that ended before this crash
+/// loop.
 fn logs(about: &About) -> Sentence {
     sentence!("shoal svc logs --since 1h --tail 20 {argument}", argument = about.argument())
 }
@@ -195,7 +196,7 @@ fn crash_loop(
     let command = if task.status.exits.last().is_some_and(|it| it.cause == ExitCause::OutOfMemory) {
         explain(about)
     } else if !task.status.exits.is_empty() && others.any(|other| !crashes.is_looping(other)) {
-        // The lines of the tasks that serve would bury those of this one.
+        // Show only this task's log, since the output of the healthy tasks would drown it out.
         sentence!("shoal svc logs --tail 50 {id}", id = Sentence::owned(task.id, task.stack()))
     } else {
         logs(about)
@@ -249,8 +250,8 @@ fn stuck_update(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option
     Some(stuck("is stuck", why).caused_by(cause).after(GRACE))
 }
 
-/// `docker stack deploy` prints no warning about a service that it creates. Sharing is often meant,
-/// so this is a notice.
+/// Reports a second writer, since `docker stack deploy` prints no warning for a service that it
+/// creates. Sharing is often intended, so this is a notice.
 fn second_writer(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     if inputs.now.since(service.meta.created_at) >= DAY {
         return None;
@@ -279,22 +280,23 @@ fn anonymous_volume(inputs: &Inputs<'_>, about: &About, service: &Service) -> Op
     Some(warning(reason).graded(Severity::Notice, true))
 }
 
-/// Many programs only adjust their settings, so this is a notice while a task has what was written.
+/// Reports writes to an uploaded bind mount. Many programs only adjust their own settings, so this
+/// is a notice as long as a task still has the modified files.
 fn written_files(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let found = report::of_service(inputs.state, service).into_iter().next()?;
     let finding = about.warning(Kind::ProjectFilesWritten, &found.reason(), &explain(about));
     Some(finding.graded(Severity::Notice, !found.is_stranded()))
 }
 
-/// Reports a problem that the service's automation has noted. The finding needs no grace period,
-/// because the note is written only after one.
+/// Reports a problem that the service's automation has recorded. The finding needs no grace period,
+/// because the problem is only recorded after a grace period of its own.
 fn stalled_automation(about: &About, service: &Service) -> Option<Finding> {
     let problem = service.automation.notes().find(|note| note.is_problem)?;
     let reason = sentence!("the automation of service `{about}` has stalled", about);
     Some(about.warning(Kind::AutomationStalled, &reason, &explain(about)).quoting(&problem.text))
 }
 
-/// Only a rollback that the cluster chose counts. The next change of the service forgets it.
+/// Reports only automatic rollbacks. The next change to the service clears the condition.
 fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let status = service.update_status.as_ref().filter(|status| status.state.is_rollback())?;
     let failed = service.history.earlier.last().filter(|it| it.rollout == Rollout::Failed)?;
@@ -319,8 +321,8 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
             None => reason,
         };
         let (command, log) = failure_command(inputs, about, service, failed);
-        // A score has only numbers and quotes no task or program, so it may go into the reason,
-        // which every alert carries.
+        // A score contains only numbers and no output from a task or program, so it may go into the
+        // reason, which every alert includes.
         let why = status.score.map_or_else(
             || Why::Quoted(status.why_rolled_back().to_owned()),
             |score| Why::Own(Sentence::public(score)),
@@ -331,7 +333,8 @@ fn rollback(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Fin
     })
 }
 
-/// The service that has failed the deployment which gave `service` this version.
+/// Returns the service that caused the failure of the deployment in which `service` got this
+/// version.
 fn culprit(inputs: &Inputs<'_>, service: &Service, version: u64) -> Option<ServiceId> {
     let deployment = &inputs.state.stack_by_name(service.stack()?)?.deployment;
     let member = deployment.members.iter().find(|member| member.id == Some(service.id))?;
@@ -351,9 +354,9 @@ fn was_canary(inputs: &Inputs<'_>, service: &Service, failed: &SpecVersion) -> b
     })
 }
 
-/// The command that shows why a version has failed. That is the log of one of its tasks, which the
-/// lines of the tasks that serve would bury. A task that never had a container has no log, but an
-/// error.
+/// Returns the command that shows why a version failed. It shows the log of a single failed task,
+/// since the output of the healthy tasks would drown it out. A task that never had a container has
+/// an error instead of a log.
 fn failure_command(
     inputs: &Inputs<'_>,
     about: &About,
@@ -380,9 +383,9 @@ fn failure_command(
     }
 }
 
-/// A service that keeps the version from which the rest of its stack has gone back. Nobody may have
-/// watched that deployment, so it is named here too. The next deployment, or change of the service,
-/// forgets it.
+/// Reports a service that still runs a version from which the rest of its stack was rolled back.
+/// That deployment may have run unattended, so it is mentioned here too. The next deployment, or
+/// the next change to the service, clears the condition.
 fn left_behind(inputs: &Inputs<'_>, about: &About, service: &Service) -> Option<Finding> {
     let stack = inputs.state.stack_by_name(service.spec.labels.get(STACK_LABEL)?)?;
     let reversal = stack.deployment.reversal.as_ref()?;

@@ -25,7 +25,7 @@ pub(super) fn of(inputs: &Inputs<'_>, volume: &Volume) -> Vec<Option<Finding>> {
         backups::reduced(inputs, &about, volume),
         missing_data(inputs, &about, volume),
     ];
-    // A volume that no task has made yet has nothing to lose.
+    // A volume that no task has created yet has no data to lose.
     if !has_news && (!has_policy || !volume.materialized) {
         return findings;
     }
@@ -87,7 +87,7 @@ fn is_node_down(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     inputs.state.node(volume.node_id).is_none_or(|node| node.is_down())
 }
 
-/// Names the first image that is low on space. The primary node's comes before those of the
+/// Reports the first image that is low on space. The primary node's is checked before those of the
 /// standbys.
 fn low_capacity(
     inputs: &Inputs<'_>,
@@ -123,7 +123,7 @@ fn late_copies(
         Some(format!("the copy on `{}`: {problem}", inputs.state.node_name(copy.node_id)))
     });
     let problem = status.problem.as_deref().or(of_copy.as_deref());
-    // The first transfer takes as long as the data needs.
+    // The first transfer has no time limit, since its duration depends on the amount of data.
     let is_down = is_node_down(inputs, volume);
     let is_first = problem.is_none() && volume.whole_copies().count() == recent && !is_down;
     let state = match (is_first, is_down) {

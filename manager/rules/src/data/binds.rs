@@ -9,8 +9,8 @@ use shoal_model::{Node, NodeId, ServiceMode, ServiceSpec};
 use shoal_scheduler::{constraint, platform_matches};
 use shoal_store::State;
 
-/// The most binds that one deployment asks the nodes about. `NODES_MAX` bounds the nodes. Further
-/// binds and nodes are not checked.
+/// Maximum number of binds that one deployment queries the nodes about. `NODES_MAX` limits the
+/// number of nodes. Further binds and nodes are not checked.
 const BINDS_MAX: usize = 100;
 const NODES_MAX: usize = 50;
 
@@ -35,8 +35,8 @@ pub(crate) fn needed(state: &State, items: &[&Item]) -> Vec<NeededBind> {
     binds.take(BINDS_MAX).collect()
 }
 
-/// Warns of each service of a stack with Swarm's defaults that could leave the data of a bind
-/// behind.
+/// Warns about each service, in a stack with Swarm's defaults, that could move to another node
+/// without its bind mount's data.
 pub fn warnings(state: &State, items: &[&Item]) -> Vec<String> {
     let specs = items.iter().filter_map(|item| Some(&item.service()?.spec));
     let warning = |spec: &ServiceSpec| {
@@ -54,7 +54,8 @@ pub fn warnings(state: &State, items: &[&Item]) -> Vec<String> {
     specs.filter_map(warning).collect()
 }
 
-/// The sources that must exist. One with a template differs from task to task, and is left out.
+/// Returns the bind sources that must exist. Sources with a template are omitted, since they differ
+/// per task.
 pub fn sources(task: &TaskSpec) -> impl Iterator<Item = &String> {
     task.container.mounts.iter().filter_map(|mount| {
         let MountKind::Bind { source, .. } = &mount.kind else { return None };

@@ -20,11 +20,11 @@ const DIRECTORIES_OF_IMAGES: [(&str, &str); 3] =
 const SERVERS: [&str; 6] =
     ["postgres", "mysqld", "mariadbd", "mongod", "redis-server", "valkey-server"];
 
-/// A database on a volume or a path. Equal ones have the same files.
+/// A database on a volume or a path. Two equal values refer to the same files.
 #[derive(PartialEq, Eq)]
 pub(crate) struct Database<'a> {
-    /// The last part of the image's name. A tool for backups has the server's mount, but another
-    /// image or command.
+    /// The last component of the image name. A backup tool has the same mount as the server, but a
+    /// different image or command.
     image: &'a str,
     subpath: &'a str,
     /// PostgreSQL's variable for a directory inside of the mount.
@@ -32,7 +32,8 @@ pub(crate) struct Database<'a> {
 }
 
 impl<'a> Database<'a> {
-    /// The database that each task of the service would serve from a mount that `is_meant` chooses.
+    /// Returns the database that each task of the service would serve from a mount selected by
+    /// `is_meant`.
     pub(crate) fn of(spec: &'a ServiceSpec, is_meant: impl Fn(&Mount) -> bool) -> Option<Self> {
         let container = &spec.task.container;
         let image = split_tag(container.image.split('@').next()?).0.rsplit('/').next()?;

@@ -1,5 +1,5 @@
-//! The one list of the data that a node has. Every command that asks what a node's drain, removal
-//! or loss would cost matches on [`NodeData`] without a wildcard.
+//! The single inventory of the data on a node. Every command that reports the cost of draining,
+//! removing or losing a node matches on [`NodeData`] without a wildcard.
 
 use crate::data::database::is_data_directory;
 use crate::data::host_paths::holders;
@@ -14,10 +14,10 @@ pub enum NodeData<'a> {
     /// A named volume whose primary node this is. `shoal volume move` moves it, and its tasks wait
     /// for it.
     Volume(&'a Volume),
-    /// A path of the node that a service has written. Only the user can copy it, and its tasks wait
-    /// for it.
+    /// A host path that a service has written to. Only the user can copy it to another node, and
+    /// the service's tasks wait for it.
     HostPath { path: String, service: String },
-    /// Files that no task waits for: on another node it starts without them.
+    /// Files that no task waits for: on another node, the task starts without them.
     Unmanaged(Unmanaged),
 }
 
@@ -71,7 +71,7 @@ impl Unmanaged {
     }
 }
 
-/// A noun phrase. The paths are a node's words, so they are escaped.
+/// Formats a noun phrase. The paths are reported by a node, so they are escaped.
 impl std::fmt::Display for Unmanaged {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         use shoal_model::primitives::error::escaped;

@@ -1,4 +1,4 @@
-//! What the leader asks the nodes about their paths, and what they answer.
+//! The leader's queries to nodes about their host paths, and the nodes' responses.
 
 use shoal_model::NodeId;
 use shoal_model::storage::host_path::PathReport;

@@ -1,5 +1,5 @@
-//! The node that a new task prefers, because files that it would miss elsewhere are there: the
-//! anonymous volumes of its slot, or a modified uploaded bind mount. A task never waits for that
+//! Finds the node that a new task prefers because it has files that the task would lack elsewhere:
+//! its slot's anonymous volumes, or a modified uploaded bind mount. A task never waits for that
 //! node.
 
 use crate::data::colocation::tie_of;
@@ -9,7 +9,8 @@ use crate::task::placement_admits;
 use shoal_model::{NodeId, Task, TaskState};
 use shoal_store::{State, check_fit, holds_node};
 
-/// The task's home. `None` also if that node has already failed to start this version.
+/// Returns the task's preferred node. Also returns `None` if that node has already failed to start
+/// this version.
 pub fn of(state: &State, task: &Task) -> Option<NodeId> {
     let home = anonymous::home(state, task).or_else(|| placement::home(state, task))?;
     let has_failed_there = state.tasks_beside(task).any(|other| {
@@ -20,12 +21,12 @@ pub fn of(state: &State, task: &Task) -> Option<NodeId> {
     (!has_failed_there).then_some(home)
 }
 
-/// The task's home, if only the old task is in its way there, as with a port of the host. The
-/// update then stops that one first.
+/// Returns the task's preferred node if only the old task blocks it there, for example by using a
+/// host port. The update then stops the old task first.
 pub fn cramped(state: &State, task: &Task) -> Option<NodeId> {
     let node = state.node(of(state, task)?)?;
     let old = state.tasks_beside(task).find(|it| holds_node(it) && it.node_id == Some(node.id))?;
-    // Files that nobody has written to are not worth the gap in a release that starts first.
+    // Unmodified files are not worth causing downtime in a start-first update.
     let is_worth_it =
         has_data(state, task, node.id) || !state.service(task.service_id)?.starts_first();
     let is_cramped = is_worth_it
@@ -36,7 +37,7 @@ pub fn cramped(state: &State, task: &Task) -> Option<NodeId> {
     is_cramped.then_some(node.id)
 }
 
-/// Whether the task would miss more on another node than files that nobody has written to.
+/// Whether the task would lack anything other than unmodified files on another node.
 pub fn has_data(state: &State, task: &Task, home: NodeId) -> bool {
     anonymous::home(state, task).is_some() || placement::has_written_copy(state, &task.spec, home)
 }

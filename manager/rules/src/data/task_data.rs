@@ -18,7 +18,7 @@ pub fn may_have_data(state: &State, task: &Task) -> bool {
         || task.node_id.is_some_and(|id| placement::has_written_copy(state, spec, id))
 }
 
-/// Whether the task can't be killed, and nothing has to wait for its end.
+/// Whether the task can't be killed, and nothing has to wait for it to exit.
 pub fn is_abandoned(state: &State, task: &Task) -> bool {
     task.status.is_unkillable
         && task.on_partition == OnPartition::Keep

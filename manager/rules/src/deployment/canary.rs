@@ -19,8 +19,8 @@ use shoal_model::{Service, Timestamp};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// Checks the canary that a request asks for, and that the stack has none that the request would
-/// carry to all tasks.
+/// Validates the request's canary options, and checks that the request would not roll an existing
+/// canary out to all tasks.
 pub(crate) fn check_options(before: Option<&Stack>, request: &DeployStack) -> Result<(), Failure> {
     let name = &request.name;
     match request.options.canary {
@@ -58,8 +58,8 @@ pub fn assign_roles(
     let mut refusals = Vec::new();
     let mut warnings = Vec::new();
     let mut needed = BTreeSet::new();
-    // A service comes after those that it depends on, so their dependants are known when their turn
-    // comes.
+    // Services are sorted after their dependencies, so in reverse order each service's dependants
+    // are handled before it.
     for (member, wanted) in deployment.members.iter_mut().zip(steps.services()).rev() {
         let name = &wanted.spec.name;
         let stored = state.service_by_name(name);
@@ -123,7 +123,8 @@ pub fn release(
     Ok(actions)
 }
 
-/// Ends the stack's canary once that of any member has ended, and in the same way. An abort wins.
+/// Ends the stack's canary once any member's canary has been promoted or aborted, with the same
+/// outcome. An abort takes precedence.
 pub fn follow_members(state: &State, stack: &mut Stack, now: Timestamp) {
     if stack.undecided_canary().is_none() {
         return;
@@ -170,7 +171,7 @@ pub fn promotion(state: &State, member: &Member, now: Timestamp) -> Vec<StoreAct
     )
 }
 
-/// Records that the canaries are promoted. A user's corrections of them are now part of the
+/// Records that the canaries are promoted. Any changes that a user made to them become part of the
 /// deployment.
 pub fn note_promotion(state: &State, deployment: &mut Deployment, now: Timestamp) {
     deployment.canary_stage = CanaryStage::Promoted(now);

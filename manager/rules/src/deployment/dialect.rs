@@ -1,5 +1,5 @@
-//! The compatibility mode ([`Dialect`]) of a stack. It changes only when a file says so, because
-//! the same file gives other specs in the other mode.
+//! The compatibility mode ([`Dialect`]) of a stack. It changes only when a file specifies it,
+//! because the same file produces different specs in the other mode.
 
 use super::project_paths;
 use crate::Failure;
@@ -30,7 +30,7 @@ pub fn is_spread(state: &State, name: &str) -> bool {
     !services.is_empty() && services.iter().all(|it| it.spec.together != Together::Stack)
 }
 
-/// The volumes of which the stack's services say that several tasks may write them.
+/// Returns the volumes that the stack's services declare as writable by several tasks.
 pub fn many_writers(state: &State, name: &str) -> Vec<String> {
     let live = state.services_of_stack(name).into_iter().filter(|it| !it.pending_delete);
     let declared = live.flat_map(|service| &service.spec.volumes);
@@ -54,10 +54,11 @@ pub(crate) fn after(state: &State, request: &DeployStack) -> Result<Dialect, Fai
     Ok(request.dialect)
 }
 
-/// Refuses the spec that `docker stack deploy` sends, if the stack has paths of its project, or
-/// binds that keep a task with its data. That client would turn the former into binds of paths that
-/// the nodes lack, and drop the rules of the latter. It updates one service after the other and
-/// stops at the first error, so the services without such a path are refused too.
+/// Refuses a spec from `docker stack deploy` if the stack has uploaded bind mounts or data
+/// directories, or has binds with placement rules that keep a task with its data. Docker's client
+/// would turn the former into binds of paths that the nodes don't have, and drop the rules of the
+/// latter. It updates the services one by one and stops at the first error, so services without
+/// such a path are refused too.
 pub(crate) fn check_update(
     state: &State,
     stored: &Service,

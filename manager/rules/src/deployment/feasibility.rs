@@ -10,7 +10,7 @@ use shoal_store::{State, holds_node};
 /// Checks the forecast of a deployment that would begin in `state`.
 ///
 /// # Errors
-/// One line for each service that gets new tasks, of which none would find a node.
+/// Has one line for each service that gets new tasks, none of which could be scheduled.
 pub fn check(state: &State, plans: &[ServicePlan]) -> Result<(), Failure> {
     let lines: Vec<_> = plans.iter().filter_map(|plan| refusal(state, plan)).collect();
     if lines.is_empty() { Ok(()) } else { Err(Failure::precondition(lines.join("\n"))) }
@@ -24,8 +24,8 @@ fn refusal(state: &State, plan: &ServicePlan) -> Option<String> {
     }
     let refusals = &plan.tasks.iter().find(|task| task.step == TaskStep::Wait)?.refusals;
     let fix = &refusals.last()?.fix;
-    // Many stacks are deployed first, and their nodes labelled afterwards. So unmet constraints
-    // alone don't refuse a service that does not run yet.
+    // Many stacks are deployed before their nodes are labelled. So a service that is not running
+    // yet is not refused just for unmet constraints.
     let runs = plan.kept > 0 || plan.tasks.iter().any(|task| task.from.is_some());
     if !runs && refusals.iter().all(|refusal| refusal.filter == RefusalKind::Constraint) {
         return None;
@@ -39,7 +39,8 @@ fn refusal(state: &State, plan: &ServicePlan) -> Option<String> {
 fn is_lasting(state: &State, refusal: &Refusal) -> bool {
     match refusal.filter {
         RefusalKind::Platform | RefusalKind::Constraint => true,
-        // A refusal that counts no nodes is a wait for an operation or for another writer.
+        // A refusal with a node count of zero only means waiting for an operation or for another
+        // writer.
         RefusalKind::Volume => refusal.nodes > 0,
         RefusalKind::Resources | RefusalKind::HostPort => !state.tasks().any(|task| {
             let ends = task.desired > TaskState::Running || task.of_job || task.one_off.is_some();

@@ -4,8 +4,8 @@ use shoal_model::Service;
 use shoal_model::stack::{Loss, LossKind};
 use shoal_store::State;
 
-/// The losses of the deployment that turns the state `before` into `after`. A service has lost
-/// nothing if another one has taken over one of its routes, as after a renaming.
+/// Returns the routes lost by the deployment that turns the state `before` into `after`. A service
+/// has lost nothing if another service has taken over one of its routes, as happens after a rename.
 pub fn of(stack: &str, before: &State, after: &State) -> Vec<Loss> {
     let serving = after.services_of_stack(stack).into_iter().filter(|it| !it.pending_delete);
     let serving: Vec<_> = serving.flat_map(|service| after.routes_of(service.id)).collect();

@@ -1,8 +1,8 @@
 //! The decisions of a stack's deployment, as pure functions of a view.
 //!
 //! `requests::stack_commit` validates a whole version on a copy of the store, and commits it in one
-//! entry. `loops::deployer` then carries it out. Both take each step from `steps`, so what the
-//! validation accepts is what happens. `order` says which service is next.
+//! entry. `loops::deployer` then carries it out. Both get each step from `steps`, so the deployment
+//! does exactly what was validated. `order` decides which service is next.
 //!
 //! `reversal` says when a deployment is rolled back, and which services are rolled back with it.
 //! `canary` has the rules for a deployment that is first tried on a share of the requests.

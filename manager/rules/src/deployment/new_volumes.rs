@@ -1,8 +1,8 @@
 //! The volumes that a version would create, and the backups from which they may be restored instead
 //! of starting empty.
 //!
-//! Their restores begin in the entry that commits the version, and no service is released before
-//! they have ended. So nothing depends on the client that has asked for them.
+//! The restores start in the entry that commits the version, and no service is released until they
+//! have finished. So they don't depend on the requesting client staying connected.
 
 use super::steps::{Decision, Steps};
 use crate::data::volumes::changes::operation;
@@ -31,7 +31,7 @@ const OPENING_MAX: Duration = Duration::from_secs(20);
 /// What a version does about its new volumes.
 #[derive(Debug, Default)]
 pub struct VolumePlan {
-    /// If it is set, the version is not taken.
+    /// If set, the version is not committed.
     pub halt: Option<Halt>,
     pub warnings: Vec<String>,
     /// One sentence for each restore.
@@ -41,7 +41,7 @@ pub struct VolumePlan {
     secrets: BTreeSet<String>,
 }
 
-/// A volume with backups, as its first task would make it.
+/// A volume with backups, as its first task would create it.
 struct NewVolume {
     volume: Volume,
     repository: Repository,
@@ -53,8 +53,8 @@ pub fn is_plan_needed(state: &State, steps: &Steps<'_>, request: &DeployStack) -
     request.from_backups.is_some() || (has_new && !request.options.ignore_existing_data)
 }
 
-/// Forgets the version's volumes whose first restore has failed. They have never had data, and so
-/// count as new again. A rollback leaves them alone.
+/// Deletes the records of the version's volumes whose first restore failed. They have never had
+/// data, and so count as new again. A rollback leaves them alone.
 pub fn removals(state: &State, steps: &Steps<'_>) -> Vec<StoreAction> {
     let declared = declared(state, steps);
     let failed = state.volumes().filter(|volume| {
@@ -110,7 +110,8 @@ pub(super) fn awaited(state: &State, stack: &Stack, services: &[&StackService]) 
     unfilled.find(|volume| volume.status.operation.is_some()).map(|volume| volume.name.clone())
 }
 
-/// Fails if a new volume of the stack's `services` has not got its backup during this deployment.
+/// Fails if a new volume of the stack's `services` could not be restored from its backup during
+/// this deployment.
 pub fn check(state: &State, stack: &Stack, services: &[&StackService]) -> Result<(), Failure> {
     for volume in unfilled(state, stack, services) {
         let ended_at = volume.status.last_operation.as_ref().map(|outcome| outcome.at);
@@ -181,8 +182,8 @@ impl VolumePlan {
         Ok(plan)
     }
 
-    /// The actions for the entry that commits the version. A restore fails without its secret, so
-    /// that is written ahead of the others.
+    /// Returns the actions for the entry that commits the version. A restore fails without its
+    /// secret, so that secret is written before the other secrets.
     pub fn writes(&self, state: &State, steps: &Steps<'_>) -> Decision {
         let mut actions = removals(state, steps);
         for secret in self.secrets.iter().filter_map(|name| own_secret(steps, name)) {
@@ -217,7 +218,8 @@ impl VolumePlan {
         volume.meta = Default::default();
         volume.status.operation = Some(operation(id, source, volume.node_id, steps.now));
         volume.status.awaits_data = true;
-        // The restores of a group fail together, so another attempt can't mix two instants.
+        // The restores in a group fail together, so that a retry can't mix backups from two points
+        // in time.
         let fellows = all.iter().filter(|(other, theirs)| {
             other.volume.node_id == made.node_id
                 && other.volume.id != made.id
@@ -271,8 +273,8 @@ fn new_volumes(
             new.insert(volume.name.clone(), made);
         }
     }
-    // A service may get its first task only later, when nobody is there to ask. If it has declared
-    // the volume before, that deployment has asked.
+    // A service may get its first task only later, when there is no user to prompt. If it has
+    // declared the volume before, the user was prompted during that deployment.
     for (spec, name, repository) in declared {
         let stored = state.live_services().find(|service| service.spec.name == spec.name);
         let was_asked = stored.is_some_and(|stored| stored.spec.volumes.contains_key(name))
@@ -315,7 +317,7 @@ fn lookup(
     Ok(Lookup { node_id, query })
 }
 
-/// The node for a volume that no task has chosen one for.
+/// Chooses the node for a volume when no task has determined one.
 fn any_node(state: &State, spec: &ServiceSpec, repository: &Repository) -> Option<NodeId> {
     let ready = state.nodes().filter_map(|node| state.ready_node(node.id));
     let best = ready.max_by_key(|node| {
@@ -325,9 +327,9 @@ fn any_node(state: &State, spec: &ServiceSpec, repository: &Repository) -> Optio
     best.map(|node| node.id)
 }
 
-/// Whether a plan may open the repository: the version brings the secret's data itself, or a volume
-/// uses the repository already. A plan may be of an untrusted file, which could name the cluster's
-/// secret and a server of its own.
+/// Whether a plan may open the repository: either the version supplies the secret's data itself, or
+/// a volume already uses the repository. A plan may be for an untrusted file, which could send one
+/// of the cluster's secrets to its own server.
 fn may_plan_with(state: &State, steps: &Steps<'_>, repository: &Repository) -> bool {
     let mut used = state.volumes().filter_map(|volume| volume.policy.backup.as_ref());
     own_secret(steps, &repository.secret).is_some_and(|it| matches!(it.data, SecretData::New(_)))
@@ -341,8 +343,8 @@ fn own_secret<'a>(steps: &Steps<'a>, name: &str) -> Option<&'a StackSecret> {
     })
 }
 
-/// The volumes of the `services` that are to begin with data, and do not have it yet. A rollback
-/// does not wait for them.
+/// Returns the volumes of the `services` that should start with data but don't have it yet. A
+/// rollback does not wait for them.
 fn unfilled<'a>(state: &'a State, stack: &Stack, services: &[&StackService]) -> Vec<&'a Volume> {
     let unfilled = state.volumes().filter(|volume| {
         let mut names = services.iter().flat_map(|service| service.spec.volumes.keys());
@@ -366,7 +368,7 @@ fn is_new(state: &State, name: &str) -> bool {
     state.volumes().all(|volume| volume.name != name || restore_error(volume).is_some())
 }
 
-/// Why the restore has failed that was to give the volume its first data.
+/// Returns why the volume's initial restore failed.
 fn restore_error(volume: &Volume) -> Option<&str> {
     let status = &volume.status;
     let last = status.last_operation.as_ref().filter(|_| status.operation.is_none())?;

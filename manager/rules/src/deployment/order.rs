@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a deployment waits for a job that keeps failing, or for a canary that does not become
-/// ready, unless the service has a deadline of its own. Neither has an update that could miss one.
+/// ready, unless the service has its own deadline. In neither case is there a rolling update whose
+/// deadline would apply.
 const DEADLINE: Duration = Duration::from_secs(600);
 
 /// What is known about the members of a deployment at one moment.
@@ -32,7 +33,8 @@ pub struct Order<'a> {
     /// started.
     observed: Vec<Option<(ServiceProgress, bool)>>,
     positions: BTreeMap<&'a str, usize>,
-    /// For each member, the services that it does not wait for, because they wait for it.
+    /// For each member, the services that it does not wait for, because they are waiting for that
+    /// member.
     bypassed: Vec<BTreeSet<&'a str>>,
     /// A new volume that is being restored. No member is released meanwhile, because any of them
     /// may fail without the service that needs it.
@@ -65,7 +67,7 @@ impl<'a> Order<'a> {
         Self { positions, bypassed, observed: observed.collect(), services, awaited_volume }
     }
 
-    /// Lets the leader add what only it knows to the progress of each observed member.
+    /// Lets the leader add information from its memory to each observed member's progress.
     pub fn amend(
         &mut self,
         state: &State,
@@ -89,14 +91,16 @@ impl<'a> Order<'a> {
         self.services.get(index).copied().into_iter().flat_map(|service| &service.dependencies)
     }
 
-    /// The dependencies of a member that are not ready, each with whether it never will be.
+    /// Returns a member's dependencies that are not ready, each with a flag that is set if it never
+    /// will be.
     pub fn obstacles(&self, stack: &Stack, index: usize) -> Vec<(&'a Dependency, bool)> {
         let obstacles = self.dependencies(index).filter_map(|dependency| {
             let other = *self.positions.get(dependency.service.as_str())?;
             let member = stack.deployment.members.get(other)?;
             match member.stage {
                 _ if self.bypassed.get(index)?.contains(dependency.service.as_str()) => None,
-                // A canary uses the old version of what waits for its promotion.
+                // If a dependency waits for the canary's promotion, the canary uses that
+                // dependency's old version.
                 _ if is_deferred(stack, member) => None,
                 Stage::Converged => None,
                 Stage::Released if self.is_ready(stack, other, dependency.condition) => None,
@@ -169,8 +173,8 @@ impl<'a> Order<'a> {
     }
 }
 
-/// The services of a replica group whose updates wait for the member, and those that depend on
-/// them. The member does not work, so its fix must not wait for any of these.
+/// Returns the services in a replica group whose updates are waiting for the member, and the
+/// services that depend on them. The member is broken, so its fix must not wait for any of these.
 fn bypassed<'a>(
     state: &'a State,
     services: &[&'a StackService],
@@ -248,9 +252,9 @@ pub fn note_restarts(
         .extend(followers.map(|service| (service.id, service.spec.task.force_update)));
 }
 
-/// Warns of each database that is restarted while services which may roll back don't wait
-/// for it. A program that needs its database to start would crash meanwhile, and take a good
-/// deployment back.
+/// Warns about each database that is restarted while services that may roll back don't wait for it.
+/// A program that needs its database at startup would crash meanwhile, and cause a good deployment
+/// to be rolled back.
 ///
 /// The deployment turns the state `before` into `after`. Each of the `services` comes after those
 /// that it depends on.

@@ -18,8 +18,8 @@ pub(crate) fn declared(item: &Item) -> Option<&String> {
     }
 }
 
-/// The stack of a service that was left out of a completed deployment. After a failed one, the
-/// service may be the only one that works.
+/// Returns the stack of a service that was left out of a completed deployment. A failed deployment
+/// doesn't count, since the old service may then be the only one that works.
 pub fn stack_of<'a>(state: &'a State, service: &Service) -> Option<&'a Stack> {
     let (stack, name) = (state.stack_by_name(service.stack()?)?, &service.spec.name);
     let is_orphan = stack.current.state == DeploymentState::Completed
@@ -31,8 +31,9 @@ pub fn stack_of<'a>(state: &'a State, service: &Service) -> Option<&'a Stack> {
     is_orphan.then_some(stack)
 }
 
-/// Whether `new` is the left-out service `old` under another name: it does not exist yet, and has
-/// one of its routes. A route has only one service, so `old` is then removed without `--prune`.
+/// Whether `new` is the omitted service `old` under another name: `new` does not exist yet, and has
+/// one of the routes of `old`. A route can belong to only one service, so `old` is then removed
+/// even without `--prune`.
 pub(crate) fn is_renamed(state: &State, old: &Service, new: &ServiceSpec) -> bool {
     let is_olds = |key| state.own_route(key).is_some_and(|route| route.service.id == old.id);
     state.service_by_name(&new.name).is_none() && new.routes.iter().any(|it| is_olds(&it.key))

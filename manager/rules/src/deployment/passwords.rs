@@ -7,10 +7,10 @@ use shoal_model::stack::StackService;
 use shoal_store::State;
 use std::collections::BTreeMap;
 
-/// Warns of each service with data that gets a new version of a secret. The official images of
-/// PostgreSQL, MySQL and MongoDB read their password only while their volume is empty, so the
-/// deployment would succeed and lock their clients out. A config is no password, and a new service
-/// has no data yet.
+/// Warns about each service with data that gets a new version of a secret. The official PostgreSQL,
+/// MySQL and MongoDB images read their password only while their volume is empty, so the deployment
+/// would succeed but lock their clients out. Configs are skipped, since they are not passwords, and
+/// so are new services, which have no data yet.
 ///
 /// The deployment turns the state `before` into `after`.
 pub fn warnings(services: &[&StackService], before: &State, after: &State) -> Vec<String> {
@@ -38,7 +38,8 @@ pub fn warnings(services: &[&StackService], before: &State, after: &State) -> Ve
     services.iter().filter_map(|service| warning(service)).collect()
 }
 
-/// A changed variable that is named as the official database images name their passwords.
+/// Returns a changed environment variable whose name follows the password variables of the official
+/// database images.
 fn changed_password<'a>(old: &ServiceSpec, new: &'a ServiceSpec) -> Option<&'a str> {
     let old: BTreeMap<_, _> =
         old.task.container.env.iter().filter_map(|it| it.split_once('=')).collect();

@@ -24,7 +24,8 @@ pub fn sources(state: &State, stack: &str) -> Vec<String> {
         let images = container.image_mounts.iter().map(|mount| mount.image.as_str());
         all.extend(images.filter(|image| repository_of(image).is_some()));
     }
-    // A volume outlives its stack, and one that was adopted comes before its first version.
+    // Check the volumes too: a volume outlives its stack, and an adopted one exists before the
+    // stack's first version.
     let start = format!("{stack}_{VOLUME_KEY_PREFIX}");
     let own = state.volumes().filter(|volume| volume.stack().is_none_or(|owner| owner == stack));
     all.extend(own.map(|volume| volume.name.as_str()).filter(|name| name.starts_with(&start)));

@@ -1,8 +1,8 @@
 //! Removes a stack: first its services, then a preview's data, then its networks and secrets,
 //! and last its record.
 //!
-//! Whatever something outside of the stack uses stays. So does all data that a preview has not
-//! created, and the retained volumes.
+//! Anything that is used outside the stack is kept. So are retained volumes, and all data that was
+//! not created by a preview.
 
 use crate::data::volumes::changes::update;
 use crate::service::{self, network, secret};
@@ -22,14 +22,14 @@ use shoal_store::State;
 /// nodes.
 pub fn next_steps(state: &State, stack: &Stack) -> Vec<StoreAction> {
     let is_preview = stack.expiry.is_some();
-    // An admin takes an object out of `stack rm` by changing its label.
+    // An admin can exclude an object from `stack rm` by changing its label.
     let is_own = |recorded: Option<&str>, labels: &Labels| {
         recorded == Some(&stack.name)
             && (is_preview || labels.get(STACK_LABEL) == Some(&stack.name))
     };
     let mut services = state.services_of_stack(&stack.name);
     services.retain(|service| is_own(service.stack(), &service.spec.labels));
-    // The data of a preview can go only once no task may use it.
+    // A preview's data can be deleted only once no task can be using it.
     if services.iter().any(|service| is_preview || !waits_for_down_node(state, service)) {
         let due = stop_order::due(state, stack, &services);
         return due.into_iter().map(service::removal).collect();
@@ -71,8 +71,8 @@ fn is_unused(state: &State, network: &Network) -> bool {
         && state.endpoints_in(network.id, network.subnets.ipv4).next().is_none()
 }
 
-/// Whether the volume goes with the preview. A service outside of it that has ever used the data
-/// keeps it.
+/// Whether the volume is deleted with the preview. It is kept if a service outside the preview has
+/// ever used its data.
 fn goes(state: &State, stack: &Stack, volume: &Volume) -> bool {
     let is_wanted_outside = || {
         let start = format!("{}_", stack.name);
@@ -116,7 +116,7 @@ fn volume_step(state: &State, stored: &Volume) -> Option<StoreAction> {
     moved.for_each(|former| former.fate = Fate::Discard);
     status.copies.clear();
     (status.operation, status.problem, status.is_failover_armed) = (None, None, false);
-    // No task gets a volume that awaits its data.
+    // Marking a volume as awaiting data prevents any task from mounting it.
     (status.is_discarded, status.awaits_data) = (true, true);
     Some(update(volume))
 }

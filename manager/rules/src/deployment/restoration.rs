@@ -1,7 +1,7 @@
 //! Prepares the items of an earlier version for a rollback that a user asks for.
 //!
-//! Configs belong to their version, and get their old data back. Secrets keep today's unless the
-//! user asks otherwise, because an old password has been replaced for a reason.
+//! Configs belong to their version, and get their old data back. Secrets keep their current data
+//! unless the user asks otherwise, because an old password was replaced for a reason.
 
 use crate::Failure;
 use crate::orchestrator::rollback;
@@ -42,8 +42,8 @@ pub fn prepare(state: &State, items: &mut Vec<Item>, restores_secrets: bool) -> 
     warnings
 }
 
-/// Refuses a rollback to version `number` whose prepared `items` are what runs already. It would
-/// succeed, and fix nothing.
+/// Refuses a rollback to version `number` if its prepared `items` match what is already running. It
+/// would succeed, but fix nothing.
 pub fn check_effect(
     state: &State,
     stack: &Stack,
@@ -73,7 +73,7 @@ fn restore_data(state: &State, secret: &mut StackSecret) {
     secret.data = kept.map_or(SecretData::Unknown, |kept| SecretData::New(kept.data.clone()));
 }
 
-/// Has the version name the data that the secret has today.
+/// Makes the version refer to the secret's current data.
 fn keep_data(state: &State, secret: &mut StackSecret) -> Option<String> {
     let name = &secret.spec.name;
     let stored = state
@@ -84,8 +84,8 @@ fn keep_data(state: &State, secret: &mut StackSecret) -> Option<String> {
     (then != secret.data).then(|| format!("secret `{name}` keeps its current data: {WAY_OUT}"))
 }
 
-/// Keeps each secret that the service has today in the place of one of another name, and adds that
-/// name to `replaced`.
+/// If the service currently uses a differently named secret in place of the old version's, keeps
+/// the current one, and adds the old name to `replaced`.
 fn keep_replacements(
     state: &State,
     spec: &mut ServiceSpec,

@@ -1,8 +1,8 @@
 //! When a deployment is rolled back, and which of its services are rolled back with it. See
 //! docs/reference/stacks.md.
 //!
-//! Each member notes what the deployment has done to it, so a rollback needs nothing but the
-//! store. A reversal never removes a service, runs a job or touches a service with data.
+//! Each member records what the deployment has done to it, so a rollback needs only the store. A
+//! rollback never removes a service, runs a job or touches a service with data.
 
 use super::order::{Order, is_deferred, live};
 use super::steps::Decision;
@@ -24,7 +24,7 @@ use shoal_model::stack::{
 use shoal_model::{Service, ServiceSpec, Timestamp};
 use shoal_store::State;
 
-/// Records what the release of a member has done, which has turned the state `before` into `after`.
+/// Records the effect of releasing a member, which changed the state from `before` to `after`.
 pub fn note_change(member: &mut Member, before: &State, after: &State) {
     let Some(new) = after.service_by_name(&member.name) else { return };
     let version = current_number(new);
@@ -46,12 +46,13 @@ pub fn note_change(member: &mut Member, before: &State, after: &State) {
     member.change = Some(MemberChange { version, returns_to });
 }
 
-/// A deployment that takes over from an unfinished one also answers for what that one has changed.
-/// Otherwise a service that was still updating would go back two versions, and the others only one.
+/// A deployment that supersedes an unfinished one also takes responsibility for that one's changes.
+/// Otherwise a rollback would take a service that was still updating back two versions, and the
+/// others only one.
 pub(crate) fn inherit(state: &State, before: &Stack, deployment: &mut Deployment) {
     let unfinished = &before.deployment;
-    // A deployment that only waits for a new service has been complete for all others, perhaps for
-    // weeks.
+    // A deployment that is only waiting for a new service is complete for all other services, and
+    // may have been for weeks.
     let is_midway =
         |member: &Member| member.earlier_specs.is_some() && member.stage != Stage::Converged;
     if !before.current.state.is_running()
@@ -85,8 +86,8 @@ pub fn note_completed_job(state: &State, deployment: &mut Deployment, order: &Or
     deployment.completed_job = job.map(|(_, member)| member.name.clone());
 }
 
-/// The member that has rolled itself back from the deployment's version, unless the others have
-/// followed already. That can happen after the deployment has ended.
+/// Returns the member that has automatically rolled back from the deployment's version, unless the
+/// other members have already been rolled back too. That can happen after the deployment has ended.
 pub fn leading_member<'a>(state: &State, stack: &'a Stack) -> Option<&'a Member> {
     let leads = |member: &&Member| {
         let found = service_of(state, member).zip(member.change);
@@ -97,8 +98,8 @@ pub fn leading_member<'a>(state: &State, stack: &'a Stack) -> Option<&'a Member>
     stack.deployment.reversal.is_none().then(|| stack.deployment.members.iter().find(leads))?
 }
 
-/// The name of the member whose failure takes the deployment back now. An update that only pauses
-/// takes nothing back, because its spec asks to wait for the user.
+/// Returns the name of the member whose failure triggers a rollback of the deployment now. An
+/// update that only pauses triggers none, because its spec says to wait for the user.
 pub fn cause(state: &State, stack: &Stack, order: &Order<'_>) -> Option<String> {
     let members = &stack.deployment.members;
     if stack.deployment.reversal.is_some() {
@@ -117,7 +118,7 @@ pub fn cause(state: &State, stack: &Stack, order: &Order<'_>) -> Option<String> 
     leading_member(state, stack).or_else(failed).map(|member| member.name.clone())
 }
 
-/// Whether the member is a job that has failed, and that the files don't allow to.
+/// Whether the member is a failed job that the stack's files don't allow to fail.
 fn is_failed_job(state: &State, order: &Order<'_>, index: usize, member: &Member) -> bool {
     let has_failed = order.progress(index).is_some_and(|job| matches!(job.phase, Phase::Failed(_)));
     let dependencies = order.services.iter().flat_map(|service| &service.dependencies);
@@ -135,7 +136,7 @@ fn has_old_version(state: &State, members: &[Member]) -> bool {
     })
 }
 
-/// Whether the member may still fail in a way that takes the deployment back.
+/// Whether the member may still fail in a way that rolls the deployment back.
 pub fn may_lead_back(state: &State, member: &Member) -> bool {
     let is_open = member.stage == Stage::Released && member.change.is_some();
     service_of(state, member).filter(|_| is_open).is_some_and(|service| {
@@ -145,14 +146,15 @@ pub fn may_lead_back(state: &State, member: &Member) -> bool {
     })
 }
 
-/// The spec to which the service returns if its stack's deployment goes back. `None` if that can no
-/// longer happen, or would leave the service as it is.
+/// Returns the spec that the service gets if its stack's deployment is rolled back. Returns `None`
+/// if that can no longer happen, or would not change the service.
 pub(crate) fn possible_target<'a>(state: &State, service: &'a Service) -> Option<&'a ServiceSpec> {
     let stack = state.stack_by_name(service.stack()?)?;
     let members = &stack.deployment.members;
     let member = members.iter().find(|it| it.id == Some(service.id) && it.fate.is_none())?;
     let change = member.change.filter(|change| change.version == current_number(service))?;
-    // An update that has outlasted the deployment can still take it back.
+    // An update that is still running after the deployment has ended can still trigger its
+    // rollback.
     let may_still_fail = |member: &Member| {
         service_of(state, member).zip(member.change).is_some_and(|(other, change)| {
             is_unfinished(other) && change.version == current_number(other)
@@ -163,15 +165,15 @@ pub(crate) fn possible_target<'a>(state: &State, service: &'a Service) -> Option
     Some(&numbered(service, change.returns_to.filter(|_| returns)?)?.spec)
 }
 
-/// Turns the deployment round, also one that has ended. `cause` is as in [`Reversal`].
+/// Starts rolling back the deployment, even if it has ended. `cause` is as in [`Reversal`].
 pub fn begin(stack: &mut Stack, cause: Option<String>, now: Timestamp) {
     stack.deployment.reversal = Some(Reversal { cause, started_at: now });
     stack.current.is_rolled_back = true;
     stack.current.state = DeploymentState::Releasing;
 }
 
-/// Releases nothing more, for the reason `why`. A canary is aborted if its promotion would now
-/// deploy only a part.
+/// Stops releasing services, for the reason `why`. A canary is aborted if promoting it would now
+/// deploy only part of the version.
 pub fn stop(stack: &mut Stack, why: &str, now: Timestamp) {
     let mut is_partial = false;
     for member in
@@ -202,8 +204,8 @@ pub fn skip_waiting(stack: &mut Stack, order: &Order<'_>) {
     }
 }
 
-/// The fate of a member that has none yet. `None`: the deployment has not changed it, or its update
-/// must end first.
+/// Decides what the rollback does with a member that has no decision yet. Returns `None` if the
+/// deployment has not changed it, or its update must finish first.
 pub fn decide(
     state: &State,
     deployment: &Deployment,
@@ -232,7 +234,7 @@ pub fn decide(
     (member.stage != Stage::Released).then(|| Fate::Stays(StayReason::AfterJob(job.clone())))
 }
 
-/// The writes that take back a member whose fate is [`Fate::Returns`].
+/// Returns the writes that roll back a member marked [`Fate::Returns`].
 pub fn way_back(
     state: &State,
     deployment: &Deployment,
@@ -245,8 +247,8 @@ pub fn way_back(
     };
     let last_good = service.history.last_completed().map(|version| version.number);
     let number = if has_own_canary(member, service) { last_good } else { change.returns_to };
-    // Its own rollback may have led only to the version of a deployment that this one has taken
-    // over from.
+    // The service's own rollback may have gone back only as far as the version from a deployment
+    // that this one superseded.
     let goes_further = || {
         has_rolled_itself_back(service)
             && number != last_good
@@ -287,16 +289,15 @@ fn failure(member: &Member) -> &str {
     }
 }
 
-/// Whether a deployment that goes back waits for the member. A job or a new service may never
-/// converge.
+/// Whether a deployment's rollback waits for the member. A job or a new service may never converge.
 pub fn is_awaited(member: &Member) -> bool {
     let is_left_alone =
         matches!(member.fate, Some(Fate::Stays(StayReason::IsJob | StayReason::IsNew)));
     member.stage == Stage::Released && member.change.is_some() && !is_left_alone
 }
 
-/// Whether the service has its spec from an automatic rollback. One that a user asks for has an
-/// author.
+/// Whether the service's spec comes from an automatic rollback. A rollback requested by a user has
+/// an author.
 pub fn has_rolled_itself_back(service: &Service) -> bool {
     is_rollback(service) && service.history.author.is_none()
 }
@@ -310,8 +311,7 @@ fn has_left(service: &Service, change: MemberChange) -> bool {
         && returned_to.is_some_and(|number| number < change.version)
 }
 
-/// Whether the new version has shown that it does not work. A node that is lost says nothing about
-/// it.
+/// Whether the new version has proved to be broken. A lost node is no evidence of that.
 fn is_failing(state: &State, service: &Service, now: Timestamp) -> bool {
     if service.spec.schedule.is_some() {
         let mut ended = service
@@ -330,7 +330,8 @@ fn is_failing(state: &State, service: &Service, now: Timestamp) -> bool {
         || state.tasks_by_service(service.id).any(|task| crashes.is_looping(task))
 }
 
-/// Whether the service's update has brought no ready task. An abort must not wait for its deadline.
+/// Whether the service's update has produced no ready task yet. An abort must not wait for that
+/// update's deadline.
 fn serves_nobody_yet(state: &State, service: &Service) -> bool {
     let mut tasks = state.tasks_by_service(service.id);
     is_unfinished(service)

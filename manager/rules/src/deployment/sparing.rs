@@ -1,8 +1,8 @@
 //! The services with data that a rollback leaves alone, unless the user includes them.
 //!
-//! An old version may not read what a newer one has written, or may have another volume with
-//! yesterday's rows. A spared service counts as converged from the start, so no step touches it.
-//! A web application with uploads is not spared, because its site would stay broken.
+//! An old version may be unable to read what a newer one has written, or may mount a different
+//! volume with outdated rows. A spared service counts as converged from the start, so no step
+//! touches it. A web application with uploads is not spared, because its site would stay broken.
 
 use super::sqlite::{self, Answers};
 use super::steps::Steps;
@@ -73,8 +73,8 @@ fn means(stack: &str, given: &str, name: &str) -> bool {
     given == name || format!("{stack}_{given}") == name
 }
 
-/// Why a service with data does not return to `old`, as a clause. `None`: it is a web application,
-/// and does.
+/// Returns, as a clause, why a service with data is not rolled back to `old`. Returns `None` for a
+/// web application, which is rolled back.
 fn reason(
     state: &State,
     stack: &str,
@@ -116,8 +116,8 @@ fn data_mounts(spec: &ServiceSpec) -> BTreeSet<(&str, &str, &str)> {
     mounts.collect()
 }
 
-/// A version from before feature level 11 does not record that. Its image then tells, if it has the
-/// name that a build gets by default.
+/// Whether the service's image was built from the project. Versions from before feature level 11
+/// don't record that, so for them this checks whether the image has a build's default name.
 fn is_built(state: &State, stack: &str, old: &StackService) -> bool {
     let name = &old.spec.name;
     let current = state.stack_by_name(stack).map(|stack| stack.current.deployment_id);
@@ -130,8 +130,9 @@ fn is_built(state: &State, stack: &str, old: &StackService) -> bool {
         || repository.starts_with(REGISTRY)
 }
 
-/// Whether the rollback that `steps` carried out has left out one of the `included` services. A
-/// rollback that names it then completes that one, and does not go further back.
+/// Whether the rollback that `steps` carried out skipped one of the `included` services. A new
+/// rollback that includes that service then completes the earlier rollback, instead of going
+/// further back.
 pub fn has_left_out(state: &State, steps: &Steps<'_>, included: &[String]) -> bool {
     let services = steps.services();
     let named = state.services_of_stack(steps.name).into_iter().filter(|stored| {
@@ -143,14 +144,14 @@ pub fn has_left_out(state: &State, steps: &Steps<'_>, included: &[String]) -> bo
     })
 }
 
-/// A rollback keeps the settings of volumes, so they are no difference.
+/// A rollback keeps volume settings, so they don't count as a difference.
 fn would_change(state: &State, steps: &Steps<'_>, wanted: &StackService, stored: &Service) -> bool {
     let volumes = stored.spec.volumes.clone();
     ServiceSpec { volumes, ..steps.next_spec(state, wanted) } != stored.spec
 }
 
-/// Keeps today's data in the configs that only spared services use, which would otherwise get the
-/// old data with their next restart. Returns a warning for each.
+/// Keeps the current data in configs that only spared services use. Those services would otherwise
+/// get the old data at their next restart. Returns a warning for each config.
 pub fn keep_configs(state: &State, items: &mut [Item], spared: &[String]) -> Vec<String> {
     let keep = |item: &mut Item| {
         let Content::Secret(config) = &mut item.content else { return None };
@@ -170,8 +171,8 @@ pub fn keep_configs(state: &State, items: &mut [Item], spared: &[String]) -> Vec
     items.iter_mut().filter_map(keep).collect()
 }
 
-/// The spared services that the rollback would otherwise have changed or pruned, each with a
-/// warning. `state` is the store after the version's trial.
+/// Returns the spared services that the rollback would otherwise have changed or pruned, each with
+/// a warning. `state` is the store after the version's dry run.
 pub fn left_behind(
     state: &State,
     steps: &Steps<'_>,

@@ -1,4 +1,4 @@
-//! Which services have an SQLite file, by what their nodes say when a version is committed.
+//! Finds which services have an SQLite file, by querying their nodes when a version is committed.
 
 use shoal_model::storage::sqlite::DataDirectory;
 use shoal_model::{NodeId, Service};
@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The directories to ask each node about.
 pub type Questions = BTreeMap<NodeId, BTreeSet<DataDirectory>>;
-/// Whether each directory has an SQLite file. What a node has not answered is missing.
+/// Whether each directory has an SQLite file. Directories for which a node did not respond are
+/// omitted.
 pub type Answers = BTreeMap<NodeId, BTreeMap<DataDirectory, bool>>;
 
 /// The directories that the tasks of these services have written.

@@ -12,7 +12,8 @@ use shoal_model::task::proof::Proof;
 use shoal_model::{Service, ServiceMode, TaskState, Timestamp};
 use shoal_store::State;
 
-/// What a member runs now. `None` unless the deployment has failed, goes back, or has a canary.
+/// Returns what a member is running now. Returns `None` unless the deployment has failed, is being
+/// rolled back, or has a canary.
 pub(super) fn of(
     state: &State,
     stack: &Stack,
@@ -62,7 +63,7 @@ fn is_down(state: &State, member: &Member, service: &Service, now: Timestamp) ->
         })
 }
 
-/// Whether the update of a service in a replica group has paused before it has tried its version.
+/// Whether the update of a service in a replica group paused before it tried the new version.
 fn is_held_back(state: &State, service: &Service) -> bool {
     let tasks = || state.tasks_by_service(service.id);
     let mut new = tasks().filter(|task| task.spec_version >= service.spec_version);

@@ -1,5 +1,5 @@
-//! The writes that give one network, secret or service what a version declares. An object that
-//! already has it needs no write, so a step can be repeated.
+//! Computes the writes that bring one network, secret or service to the state that a version
+//! declares. An object that is already in that state needs no write, so steps are idempotent.
 
 use crate::data::volumes::mount_changes::MountChanges;
 use crate::data::volumes::{protection, review, writers};
@@ -31,8 +31,8 @@ pub type Decision = Result<Vec<StoreAction>, Failure>;
 pub struct Steps<'a> {
     pub name: &'a str,
     pub items: Vec<&'a Item>,
-    /// An old version has the ids of networks that may have been removed, and an id is never used
-    /// twice.
+    /// Whether this is a rollback. An old version contains the ids of networks that may have been
+    /// removed, and an id is never reused.
     pub is_rollback: bool,
     /// The id of the stack, if it is a preview.
     pub preview: Option<StackId>,
@@ -44,7 +44,7 @@ pub struct Steps<'a> {
     pub ids: &'a dyn IdSource,
 }
 
-/// Whether the labels ask for the stack.
+/// Whether the labels specify this stack.
 pub(crate) fn is_of(stack: &str, labels: &Labels) -> bool {
     labels.get(STACK_LABEL).is_some_and(|name| name == stack)
 }
@@ -52,8 +52,8 @@ pub(crate) fn is_of(stack: &str, labels: &Labels) -> bool {
 /// Whether a deployment of `stack` may change or prune the object with these labels and this
 /// recorded stack.
 ///
-/// Only an admin can make the two differ. For an admin's deployment the label counts, as it does
-/// for Docker's client.
+/// Only an admin can make the label and the recorded stack differ. In an admin's deployment the
+/// label decides, as it does for Docker's client.
 pub fn may_take(stack: &str, is_confined: bool, labels: &Labels, recorded: Option<&str>) -> bool {
     is_of(stack, labels) && (!is_confined || recorded == Some(stack))
 }
@@ -82,8 +82,8 @@ impl<'a> Steps<'a> {
             let id = self.is_rollback.then(|| NetworkId::from_bits(self.ids.bits()));
             return network::creation(state, id.unwrap_or(wanted.id), &wanted.spec);
         };
-        // Projects of Compose share a network by giving it the same `name`. A generated name is
-        // never shared on purpose.
+        // Compose projects share a network by giving it the same `name`. A generated name is never
+        // shared on purpose.
         if !wanted.is_external && name.starts_with(&format!("{}_", self.name)) {
             self.check_owner(name, &found.spec.labels, found.stack())?;
         }
@@ -95,8 +95,8 @@ impl<'a> Steps<'a> {
         Ok(Vec::new())
     }
 
-    /// New data does not roll the stack's own services: each gets it with its other changes, when
-    /// it is released.
+    /// Decides what to do for a secret. New data does not trigger a rolling update of the stack's
+    /// own services: each gets the data with its other changes, when it is released.
     pub fn secret(&self, state: &State, wanted: &StackSecret) -> Decision {
         let StackSecret { spec, data } = wanted;
         let kind = spec.kind;
@@ -140,8 +140,8 @@ impl<'a> Steps<'a> {
         secret::replacement(state, stored, spec, data, &is_spared, self.now)
     }
 
-    /// Whether the secret keeps its data in this deployment. An old password would not open the
-    /// repository any more.
+    /// Whether the secret keeps its current data in this deployment, because an old password would
+    /// no longer open the backup repository.
     pub(crate) fn keeps_for_backups(&self, state: &State, stored: &Secret) -> bool {
         self.is_rollback && state.backup_secret_user(stored).is_some()
     }
@@ -249,7 +249,8 @@ impl<'a> Steps<'a> {
         // Even the same spec resumes a paused update, and clears the record of a failed one.
         let update = stored.update_status.as_ref().map(|status| status.state);
         let is_well = matches!(update, None | Some(UpdateState::Updating | UpdateState::Completed));
-        // Even the same spec gives a service of 0.1.0 today's defaults. That replaces no task.
+        // Even an unchanged spec gives a service from 0.1.0 the current defaults. That replaces no
+        // task.
         let defaults =
             if self.is_rollback { stored.defaults } else { defaults::of_deployment(state, &spec) };
         let is_same = (defaults, may_share_volumes) == (stored.defaults, stored.may_share_volumes);
@@ -257,7 +258,8 @@ impl<'a> Steps<'a> {
         if spec == stored.spec && is_well {
             return Ok(Vec::from_iter((!is_same).then(|| service::written(stored))));
         }
-        // The end of an earlier rollback must not look like the failure of this version.
+        // The final status of an earlier rollback must not be mistaken for a failure of this
+        // version.
         if let Some(status) = &mut stored.update_status
             && status.state == UpdateState::RollbackStarted
         {
@@ -319,8 +321,8 @@ impl<'a> Steps<'a> {
         spec
     }
 
-    /// Whether a service keeps the data that it has of this secret. A rollback must not spread what
-    /// may have failed the deployment before it.
+    /// Whether a service keeps the revision of this secret that it already has. A rollback must not
+    /// spread data that may have caused the previous deployment to fail.
     fn withholds_newest(&self, state: &State, used: &SecretRef) -> bool {
         self.is_rollback && rollback::lacks_doubtful_data(state, used)
     }
@@ -376,8 +378,8 @@ impl<'a> Steps<'a> {
     }
 }
 
-/// Clients of 0.3.0 made the arguments the entrypoint, where the file has `entrypoint: []`. That
-/// runs the same program, so it stays until the tasks are replaced for another reason.
+/// For a file with `entrypoint: []`, 0.3.0 clients stored the arguments as the entrypoint. That
+/// runs the same program, so it is kept until the tasks are replaced for another reason.
 fn keep_merged_command(spec: &mut ServiceSpec, old: &ServiceSpec) {
     if spec.task.container.command == [""] {
         let mut task = spec.task.clone();
@@ -388,8 +390,8 @@ fn keep_merged_command(spec: &mut ServiceSpec, old: &ServiceSpec) {
     }
 }
 
-/// Whether the obsolete service `old` has to be pruned before `new` is released, because it has a
-/// port, a route or data of it.
+/// Whether the obsolete service `old` must be pruned before `new` is released, because it holds a
+/// port, a route or data that `new` needs.
 pub fn is_in_the_way(state: &State, old: &Service, new: &ServiceSpec) -> bool {
     let is_taken = |number| number != 0 && old.ports.iter().any(|port| port.published == number);
     let shares_port = new.endpoint.ports.iter().any(|port| is_taken(port.published));

@@ -5,8 +5,9 @@ use shoal_model::spec::PublishMode;
 use shoal_model::stack::{DeploymentState, Stack};
 use shoal_store::State;
 
-/// Why a service of the stack has failed although its tasks run. A port that it had in the last
-/// completed version is not this deployment's failure, and only raises the condition `port_taken`.
+/// Returns why a service in the stack has failed even though its tasks are running. A port that the
+/// service already had in the last completed version does not fail this deployment, and only raises
+/// the condition `port_taken`.
 pub fn failure(state: &State, stack: &Stack, service: &Service) -> Option<String> {
     let good = stack.earlier.iter().rfind(|version| version.state == DeploymentState::Completed);
     // The parts of a version that is deployed again are those of the current deployment.

@@ -15,7 +15,8 @@ pub fn is_wanted(spec: &ServiceSpec) -> bool {
         && spec.task.written_volumes().next().is_some()
 }
 
-/// Why a spec that [wants](is_wanted) it is updated stop-first all the same, as a clause.
+/// Returns, as a clause, why a spec that [wants](is_wanted) start-first is updated stop-first
+/// anyway.
 pub fn obstacle(state: &State, spec: &ServiceSpec, answers: &Answers) -> Option<String> {
     let has_one_writer = |name: &&str| {
         !spec.declares_many_writers(name)
@@ -47,8 +48,8 @@ pub fn obstacle(state: &State, spec: &ServiceSpec, answers: &Answers) -> Option<
     fixed.or_else(undeclared).or_else(|| sqlite::suspicion(state, stored?, answers))
 }
 
-/// Says why `order: start-first` has no effect. A plan always does, and a deployment when that is
-/// news.
+/// Explains why `order: start-first` has no effect. A plan always shows this warning, and a
+/// deployment only when it is new.
 pub fn warning(
     state: &State,
     spec: &ServiceSpec,

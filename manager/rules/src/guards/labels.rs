@@ -13,7 +13,8 @@ const UNSEEN: &str = "\
 Shoal can't see Traefik's own settings. A middleware on an entry point, a constraint, or a firewall
 in front of Traefik may have protected the routes that open, and will not do so here.";
 
-/// Refuses settings that open a route, or that change the target or the guards of an open one.
+/// Refuses settings that open a route, or that change the target or access control of an open
+/// route.
 pub(super) fn review(state: &State, settings: &TraefikSettings) -> Review {
     let before = open_routes(state.translation());
     let after = open_routes(&state.translation_with(settings, None));
@@ -30,7 +31,7 @@ pub(super) fn review(state: &State, settings: &TraefikSettings) -> Review {
     Review { refusal, warnings: vec![UNSEEN.to_owned()], ..Review::default() }
 }
 
-/// The name of each open route, with its target and its guards.
+/// Returns the name of each open route, with its target and access control.
 fn open_routes(translation: &Translation) -> BTreeSet<(String, String)> {
     let open = translation.all_reports().filter(|route| route.state.is_open());
     open.map(|route| (route.name.clone(), route.detail.clone())).collect()

@@ -1,7 +1,7 @@
 //! The refusals that `force` overrides, and the warnings that come with a change.
 //!
-//! They are pure functions of the store, so every client shows the same. No client has a rule of
-//! its own.
+//! They are pure functions of the store, so every client shows the same ones. No client has rules
+//! of its own.
 
 mod labels;
 pub mod node_loss;
@@ -18,8 +18,8 @@ use shoal_model::Timestamp;
 use shoal_model::control::{PlannedChange, Review};
 use shoal_store::State;
 
-/// Checks a change. An object that does not exist gets no objection, as the change itself reports
-/// that.
+/// Checks a change. A nonexistent object causes no objection here, since the change itself reports
+/// that error.
 pub fn review(
     state: &State,
     lookups: &Lookups,

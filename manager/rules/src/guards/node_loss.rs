@@ -8,8 +8,8 @@ use shoal_model::{NodeId, Service};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The host names whose service would lose all its replicas or a service that it [`needs`], and
-/// those that lead to no other node.
+/// Returns the host names whose service would lose all its replicas or a service that it [`needs`],
+/// and the host names that resolve to no other node.
 pub fn sites(state: &State, plans: &[ServicePlan], records: &[Advice]) -> Vec<String> {
     let away = plans.iter().filter(|plan| plan.serving_min == 0);
     let services = away.filter_map(|plan| state.service_by_name(&plan.before.as_ref()?.name));
@@ -21,8 +21,8 @@ pub fn sites(state: &State, plans: &[ServicePlan], records: &[Advice]) -> Vec<St
     hosts.into_iter().collect()
 }
 
-/// Adds the services that need one of `lost`, directly or through others. Nothing needs a job to
-/// keep running.
+/// Adds the services that depend on one of `lost`, directly or indirectly. No service depends on a
+/// job to keep running.
 fn with_dependents<'a>(state: &'a State, mut lost: Vec<&'a Service>) -> Vec<&'a Service> {
     let mut known = BTreeSet::from_iter(lost.iter().map(|service| service.id));
     let mut next = 0;

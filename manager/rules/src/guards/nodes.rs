@@ -81,7 +81,8 @@ pub fn check_drain_keeps_databases(state: &State, id: NodeId) -> Result<(), Fail
     database_refusal(state, id).map_or(Ok(()), |why| Err(Failure::precondition(why)))
 }
 
-/// Many images have a `VOLUME` for a cache, so only a database's refuses a drain.
+/// Many images declare a `VOLUME` for a cache, so only a database's anonymous volume blocks a
+/// drain.
 fn database_refusal(state: &State, id: NodeId) -> Option<String> {
     let node = state.node(id).filter(|node| !node.is_down())?.display_name();
     let lines = inventory::on_node(state, id).into_iter().filter_map(|data| match data {
@@ -132,7 +133,7 @@ pub(super) fn removal_warnings(state: &State, lookups: &Lookups, id: NodeId) -> 
     tokens.chain(data).chain(users).chain(records).collect()
 }
 
-/// Refuses to remove the last working node that a name leads to.
+/// Refuses to remove the last working node that a host name resolves to.
 pub(super) fn records_refusal(state: &State, lookups: &Lookups, id: NodeId) -> Option<String> {
     let mut all = advise_without(state, lookups, id);
     all.retain(|it| it.is_total && it.stale.values().any(|owner| owner.fate == Fate::Up));

@@ -1,5 +1,5 @@
-//! What becomes of a node's data when another machine takes its place. No volume is emptied without
-//! the user's confirmation.
+//! What happens to a node's data when another machine replaces it. No volume is emptied without the
+//! user's confirmation.
 
 use super::nodes::spare_data;
 use crate::data::inventory::{self, NodeData};
@@ -17,7 +17,7 @@ use shoal_store::State;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// What is below these paths belongs to the running system, and is no data.
+/// Files below these paths belong to the running system, and don't count as data.
 const SYSTEM_PATHS: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/run"];
 
 /// What it takes to replace the node.
@@ -90,12 +90,13 @@ fn describe(state: &State, volume: &Volume, is_lost: bool, now: Timestamp) -> He
     HeldVolume { id: volume.id, name: volume.name.clone(), used_by, size_bytes, rescue, member }
 }
 
-/// The newest data that is left. The volumes of a task all come from copies, or all from backups.
+/// Returns the newest data that remains without the primary node. A task's volumes come either all
+/// from copies or all from backups.
 fn without_holder(state: &State, volume: &Volume) -> Rescue {
     let Some(failover) = best_failover(state, volume) else {
         return last_backup(state, volume).map_or(Rescue::Stranded, |at| Rescue::Restore { at });
     };
-    // `None` is the least, so this has a time only if each of the volumes has a backup.
+    // `None` sorts lowest, so this is `Some` only if every volume has a backup.
     let oldest_backup =
         failover.parts.iter().map(|part| last_backup(state, part.volume)).min().flatten();
     if let Some(at) = last_backup(state, volume).filter(|_| oldest_backup > failover.as_of()) {
@@ -108,8 +109,8 @@ fn without_holder(state: &State, volume: &Volume) -> Rescue {
     }
 }
 
-/// The most recent failover that takes the volume with all others of its tasks, from the same
-/// instant. Any intact copy beats a damaged one.
+/// Returns the most recent failover that includes the volume and all other volumes of its tasks,
+/// crash-consistent with each other. Any intact copy is preferred over a damaged one.
 fn best_failover<'a>(state: &'a State, volume: &'a Volume) -> Option<Failover<'a>> {
     let members = mates(state, volume).into_iter().chain([volume]);
     let places = members.flat_map(|member| member.whole_copies().map(|(node_id, _)| node_id));
@@ -157,8 +158,8 @@ fn obstacle(volume: &HeldVolume, is_lost: bool) -> Option<String> {
     }
 }
 
-/// Says so if the volume would fail over to a damaged copy. Only a person can say whether that copy
-/// is worth more than an older backup.
+/// Returns a warning if the volume would fail over to a damaged copy. Only a person can decide
+/// whether that copy is better than an older backup.
 fn damage(state: &State, held: &HeldVolume) -> Option<String> {
     let Rescue::Failover { node_id, node, .. } = &held.rescue else { return None };
     let volume = state.volume(held.id)?;
@@ -168,8 +169,8 @@ fn damage(state: &State, held: &HeldVolume) -> Option<String> {
     })
 }
 
-/// Tells of backups that may be gone with the node, and of the data that it has of other nodes'
-/// volumes.
+/// Describes the backups that may be lost with the node, and the data that it stores for other
+/// nodes' volumes.
 fn notes(state: &State, id: NodeId, held: &[HeldVolume]) -> Vec<String> {
     let mut notes = Vec::new();
     for volume in held.iter().filter_map(|held| state.volume(held.id)) {
@@ -217,15 +218,15 @@ fn directories(state: &State, id: NodeId) -> BTreeSet<(String, String)> {
     found
 }
 
-/// Whether the bind has a rule by which no task would start without its files.
+/// Whether the bind has a placement rule that prevents any task from starting without its files.
 fn is_settled(service: &Service, target: &str) -> bool {
     let mut binds = service.spec.task.host_binds().filter(|bind| bind.target == target);
     let is_global = service.spec.mode == ServiceMode::Global;
     binds.any(|bind| bind.rule.is_some() && !(is_global && bind.pins()))
 }
 
-/// The constraints that the node meets by something which is not handed on, as its role and its
-/// labels are.
+/// Returns the constraints that the node meets through something that its replacement does not
+/// inherit: its id, host name, IP or engine labels. Its role and node labels are inherited.
 fn pins(state: &State, node: &Node) -> Vec<Pin> {
     let mut pins = Vec::new();
     for service in state.services().filter(|service| !service.pending_delete) {

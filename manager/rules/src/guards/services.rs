@@ -57,8 +57,9 @@ fn gained_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) 
     })
 }
 
-/// Data or a port of the host ends the defaults of a route, and data also the rollback of a stack's
-/// service. Nobody expects that of a new volume.
+/// Warns about defaults that the service loses. Adding data or a host port disables the defaults of
+/// a service with a route, and data also disables the rollback of a stack's service. Nobody expects
+/// a new volume to do that.
 fn lost_defaults_warning(state: &State, stored: &Service, spec: &ServiceSpec) -> Option<String> {
     let defaults = defaults::of_deployment(state, spec);
     let loses_order =
@@ -163,8 +164,8 @@ fn lost_variables_warning(before: &ServiceSpec, spec: &ServiceSpec) -> Option<St
 }
 
 /// With any `--update-*` flag, `docker service create` also sends `stop-first`, `pause` and a
-/// monitor window of 5 s. A user may have written the same, so they count, and switch off the
-/// defaults of a route.
+/// monitor window of 5 s. These can't be told from values that the user wrote, so they take effect,
+/// and override the defaults of a service with a route.
 fn filled_in_warning(
     state: &State,
     spec: &ServiceSpec,
@@ -191,7 +192,7 @@ fn live_spec<'a>(state: &'a State, name: &str) -> Option<&'a ServiceSpec> {
     Some(&service.spec)
 }
 
-/// Names the costs of fencing.
+/// Warns about the costs of fencing.
 fn fencing_warnings(
     state: &State,
     spec: &ServiceSpec,
@@ -235,7 +236,7 @@ fn fencing_warnings(
     warnings
 }
 
-/// Whether volumes keep each task on its node. With shared storage or a failover, the fence is what
+/// Whether volumes pin each task to its node. With shared storage or a failover, fencing is what
 /// lets a task start elsewhere. A plugin's storage may be shared.
 fn has_only_local_volumes(state: &State, spec: &ServiceSpec) -> bool {
     let is_local = |name: &str| {

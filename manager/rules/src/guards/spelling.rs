@@ -1,5 +1,5 @@
-//! Labels of a service that are nearly one of Shoal's settings. Any label is valid, so they would
-//! be accepted silently.
+//! Detects service labels that are likely misspellings of Shoal's settings. Any label is valid, so
+//! they would otherwise be accepted silently.
 
 const PREFIX: &str = "shoal.";
 
@@ -23,8 +23,7 @@ pub(super) fn warning(label: &str) -> Option<String> {
         .then(|| format!("the label `{label}` has no effect; did you mean `{PREFIX}{meant}`?"))
 }
 
-/// Says that a label of the containers names a setting, which is read only from the labels of the
-/// service.
+/// Warns that a container label specifies a setting that is read only from service labels.
 pub(super) fn misplaced_warning(label: &str) -> Option<String> {
     let name = label.strip_prefix(PREFIX)?;
     SETTINGS.split(' ').any(|own| own == name).then(|| {

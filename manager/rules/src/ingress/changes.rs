@@ -42,7 +42,7 @@ pub fn change(
         }
         IngressNodesChange::Return(node_id) => {
             ingress_nodes.departures.remove(node_id);
-            // The operator's word also ends the damping of a node that has flapped.
+            // An explicit request from the operator also ends the flap damping of a node.
             if let Some(member) = ingress_nodes.members.get_mut(node_id) {
                 member.failures = 0;
                 member.steady_at = Timestamp::default();
@@ -63,8 +63,8 @@ pub fn change(
     Ok(())
 }
 
-/// Records that a node is to leave, and says how far it has come. It stays out for at least `hold`
-/// after the wait. A node that runs no proxy has nothing to leave.
+/// Records that a node should leave the ingress, and returns its progress. It stays out of service
+/// for at least `hold` after the wait. A node that runs no proxy has nothing to leave.
 pub fn depart(
     state: &State,
     ingress_nodes: &mut Entrance,

@@ -1,7 +1,7 @@
 //! Which node holds a floating IP, and what each node is told about it.
 //!
 //! An address moves only when its owner is out of service or can't hold it, and another node is
-//! known to be able to take it. So it never moves back automatically, and never moves without a
+//! known to be able to take it. So it never fails back automatically, and never moves without a
 //! target.
 
 use super::members::is_ingress_node;
@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 /// daemon that has just restarted is likely to fail.
 const HAND_OVER_TRIES: u8 = 3;
 
-/// What a node has said to its last order about an address.
+/// A node's response to its latest instruction about an address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Silence {
-        /// How many orders to hand the address over have had no answer, in a row.
+        /// The number of consecutive handover requests that got no response.
         missed_hand_overs: u8,
     },
     Given {
@@ -32,12 +32,12 @@ pub enum Answer {
 /// What the leader has learnt about one address in its term.
 #[derive(Debug, Clone, Default)]
 pub struct Knowledge {
-    /// A node that has not been heard yet has no entry.
+    /// Each node's latest response. A node that has not responded yet has no entry.
     pub answers: BTreeMap<NodeId, Answer>,
     /// The nodes that have lately failed to take the address.
     pub shunned: BTreeSet<NodeId>,
     pub leader: Option<NodeId>,
-    /// How the provider's last call for the present owner has ended.
+    /// The result of the last provider call for the current owner.
     pub assignment: Option<Result<(), Quote>>,
 }
 
@@ -51,16 +51,16 @@ pub struct Step {
 }
 
 impl Knowledge {
-    /// The role that the node has taken on, if its answer names no obstacle. That another machine
-    /// answers for the address too is no obstacle once this node has the address.
+    /// Returns the role that the node has taken on, if its response reports no obstacle. Once this
+    /// node has the address, another machine responding for it too does not count as an obstacle.
     pub fn fulfilled(&self, node_id: NodeId) -> Option<Role> {
         let Answer::Given { role, obstacle } = self.answers.get(&node_id)? else { return None };
         let is_harmless = |obstacle: &Obstacle| obstacle.is_rival() && role.has_address();
         obstacle.as_ref().is_none_or(is_harmless).then_some(*role)
     }
 
-    /// A node for which the provider has no server has no link to the address, whatever it says
-    /// itself. The owner is evaluated by its assignment.
+    /// Records that the provider has no server for a node. Such a node has no link to the address,
+    /// regardless of what it reports. The owner is evaluated by its provider assignment instead.
     pub fn note_no_server(&mut self, floating: &FloatingAddress, node_id: NodeId) {
         if floating.holder != Some(node_id)
             && let Some(Answer::Given { obstacle, .. }) = self.answers.get_mut(&node_id)
@@ -80,8 +80,8 @@ impl Knowledge {
         self.obstacle(node_id).is_some() && self.fulfilled(node_id).is_none()
     }
 
-    /// Whether the owner may have open connections that it can still drain. Its proxy serves while
-    /// its daemon is unreachable.
+    /// Whether the owner may have open connections that it can still drain. Its proxy keeps serving
+    /// while its daemon is unreachable.
     fn owes_hand_over(&self, holder: NodeId) -> bool {
         match self.answers.get(&holder) {
             None => true,
@@ -133,7 +133,7 @@ pub fn step(
     Step { next: Some(moved), hands_over: false }
 }
 
-/// A node's part in an address.
+/// Returns a node's role for an address.
 pub fn role(floating: &FloatingAddress, hands_over: bool, node_id: NodeId) -> Role {
     let is_routed_here = floating.mover.is_provider() && !floating.is_settled;
     match floating.holder {
@@ -148,7 +148,8 @@ pub fn role(floating: &FloatingAddress, hands_over: bool, node_id: NodeId) -> Ro
     }
 }
 
-/// The nodes that get orders: those that have an address, and those that may get one.
+/// Returns the nodes that receive instructions: those that have an address, and those that may get
+/// one.
 pub fn concerned(state: &State, ingress_nodes: &Entrance) -> BTreeSet<NodeId> {
     let all = ingress_nodes.floating.values();
     let mut nodes: BTreeSet<NodeId> =
@@ -173,9 +174,9 @@ pub(super) fn is_moving_from(ingress_nodes: &Entrance, node_id: NodeId) -> bool 
     })
 }
 
-/// Whether the problem of an address keeps clients away. One that never had an owner has none yet,
-/// and they still arrive while only a standby is hindered, or the provider merely can't be asked
-/// about what it has assigned.
+/// Whether the address's problem prevents clients from connecting. An address that never had an
+/// owner has no clients yet. Clients can still connect if only a standby is affected, or if the
+/// provider just can't be queried about an existing assignment.
 pub fn loses_clients(state: &State, ingress_nodes: &Entrance, floating: &FloatingAddress) -> bool {
     let Some(problem) = &floating.problem else { return false };
     let Some(holder) = floating.holder else { return floating.since != Timestamp::default() };
@@ -205,8 +206,8 @@ pub(super) fn fittest(
     ranked.into_iter().filter(|(rank, _)| Some(*rank) == best).map(|(_, id)| id).collect()
 }
 
-/// An owner whose daemon is unreachable keeps the address, since its proxy may well serve. Its
-/// status decides.
+/// An owner whose daemon is unreachable keeps the address, since its proxy may still be serving.
+/// Its ingress status decides instead.
 fn is_unfit(stored: &FloatingAddress, known: &Knowledge, id: NodeId) -> bool {
     let is_established = stored.holder == Some(id) && stored.is_settled;
     let is_doubtful = matches!(known.answers.get(&id), Some(Answer::Silence { .. }))
@@ -229,18 +230,19 @@ fn able(state: &State, stored: &FloatingAddress, known: &Knowledge) -> BTreeSet<
     state.nodes().filter(|node| is_ingress_node(node)).map(|node| node.id).filter(is_able).collect()
 }
 
-/// Prefers a node that does not lead, because its death then needs no election. Among those,
-/// addresses stay together.
+/// Chooses the next owner. Prefers a node that is not the leader, so that its failure needs no
+/// election. Among those, it keeps addresses on the same node.
 fn successor(
     ingress_nodes: &Entrance,
     stored: &FloatingAddress,
     known: &Knowledge,
     fittest: &BTreeSet<NodeId>,
 ) -> Option<NodeId> {
-    // Before its first placement, an address may belong to a machine that is none of ours.
+    // Before its first placement, an address may be in use by a machine outside the cluster.
     let is_ready = |role: Role| stored.holder.is_some() || role == Role::Probe;
     let ready = fittest.iter().copied().filter(|id| known.fulfilled(*id).is_some_and(is_ready));
-    // The leader hears itself first. A new address can wait for the others.
+    // The leader's own response arrives first. A new address can afford to wait for the other
+    // nodes' responses.
     if stored.holder.is_none() && fittest.iter().any(|id| !known.answers.contains_key(id)) {
         return None;
     }
@@ -248,8 +250,8 @@ fn successor(
     ready.min_by_key(|id| (known.leader == Some(*id), !holds_other(*id)))
 }
 
-/// What is wrong with an address that does not move now. What a new leader does not know yet stays
-/// as it was.
+/// Returns the problem of an address that is not moving now. Anything that a new leader does not
+/// know yet keeps its stored value.
 fn problem(
     state: &State,
     ingress_nodes: &Entrance,

@@ -57,8 +57,8 @@ pub(super) fn remove(ingress_nodes: &mut Entrance, address: IpAddr) -> Result<()
 /// What becomes of the floating IPs in a restored cluster, which may be a copy whose original still
 /// serves.
 ///
-/// An address of a link loses its owner, so the link is asked again before a node takes it. Nobody
-/// can be asked about a provider's address, so the user has to add that one again.
+/// An address on a local link loses its owner, so the link is probed again before a node takes it.
+/// A provider's address can't be probed, so the user has to add it again.
 pub fn forget_holders(ingress_nodes: &mut Entrance) {
     ingress_nodes
         .floating
@@ -83,8 +83,8 @@ fn check_unused(
     address: IpAddr,
     mover: &Mover,
 ) -> Result<(), Failure> {
-    // An owner lists a floating IP among those of its machine, and a provider's may be configured
-    // on every machine.
+    // An owner reports a floating IP among its machine's addresses, and a provider's floating IP
+    // may be configured on every machine.
     let may_be_listed = mover.is_provider() || ingress_nodes.floating.contains_key(&address);
     let lists_it = |node: &Node| {
         node.description.as_ref().is_some_and(|found| found.local_addresses.contains(&address))
@@ -171,7 +171,7 @@ pub fn floating_views(state: &State, ingress_nodes: &Entrance) -> Vec<FloatingVi
     ingress_nodes.floating.iter().map(view).collect()
 }
 
-/// The problem of an address in Shoal's own words, and what another program has said about it.
+/// Describes an address's problem in Shoal's own words, along with any output from another program.
 fn explain(state: &State, address: IpAddr, floating: &FloatingAddress) -> Option<(String, Quote)> {
     let (node_id, obstacle) = match floating.problem.as_ref()? {
         FloatingProblem::NoNode => {

@@ -1,4 +1,4 @@
-//! When a node that leaves the set may stop its proxy.
+//! Decides when a node that is leaving the ingress may stop its proxy.
 
 use super::floating::is_moving_from;
 use crate::ingress::dns_records::{self, sends_clients_to};
@@ -7,8 +7,8 @@ use shoal_model::ingress::{Awaited, Entrance, IngressNodeState, LeaveProgress, M
 use shoal_model::{NodeId, Timestamp};
 use shoal_store::State;
 
-/// How far a node that is drained or asked to leave has come. Every reboot, upgrade and removal
-/// goes by this.
+/// Returns the progress of a node that is drained or was asked to leave. Every reboot, upgrade and
+/// removal relies on this.
 pub fn progress(
     state: &State,
     ingress_nodes: &Entrance,
@@ -48,11 +48,12 @@ pub fn progress(
     LeaveProgress::Waiting { awaited, time_left }
 }
 
-/// What still sends clients to a node whose proxy serves, and which has been out of service since
-/// its [`Member::since`].
+/// Returns what still sends clients to a node whose proxy is serving, and which has been out of
+/// service since its [`Member::since`].
 ///
-/// Each way to a node has a clause here. A clause holds the node only while waiting helps: if no
-/// other node is eligible for that way, it does not. [`progress`] applies the user's bound.
+/// Each mechanism that sends clients to a node has a clause here. A clause delays the node only
+/// while waiting helps, so it does not if no other node is eligible for that mechanism.
+/// [`progress`] applies the user's timeout.
 fn awaited(
     state: &State,
     ingress_nodes: &Entrance,
@@ -108,7 +109,7 @@ fn is_in_records(state: &State, ingress_nodes: &Entrance, node_id: NodeId) -> bo
     ingress_nodes.addresses_of(node_id).any(|address| published.contains(&address))
 }
 
-/// Whether the node has returned from its last absence so far that the next one can leave.
+/// Whether the node has recovered enough from its last absence for the next node to leave.
 pub fn is_settled(ingress_nodes: &Entrance, node_id: NodeId, now: Timestamp) -> bool {
     let is_back = |member: &Member| match member.standing {
         IngressNodeState::Serving => !is_balancer_behind(ingress_nodes, member, now),

@@ -6,7 +6,7 @@ use shoal_model::{Availability, Node, NodeId, NodeRole, Timestamp};
 use shoal_store::{State, role_now};
 use std::collections::BTreeMap;
 
-/// Whether the node should serve routes. Its label decides, and without one its role.
+/// Whether the node should serve routes. Its label decides or, if it has no label, its role.
 pub fn is_ingress_node(node: &Node) -> bool {
     match node.spec.labels.get(INGRESS_LABEL).map(String::as_str) {
         Some("true" | "") => true,
@@ -24,8 +24,8 @@ pub fn runs_proxy(state: &State, node: &Node) -> bool {
             .is_some_and(|ingress_nodes| ingress_nodes.members.contains_key(&node.id))
 }
 
-/// Whether the node's proxy tells load balancers to use other nodes. It never does so if there are
-/// none, until its machine shuts down.
+/// Whether the node's proxy tells load balancers to use other nodes. If no node is in service, it
+/// does so only when its machine is shutting down.
 pub fn is_out_of_service(state: &State, node: &Node) -> bool {
     if node.is_shutting_down() {
         return true;
@@ -41,8 +41,8 @@ pub fn is_out_of_service(state: &State, node: &Node) -> bool {
     at_rest(node) == IngressNodeState::Drained && state.nodes().any(|other| is_serving(other))
 }
 
-/// Whether anything follows the set of nodes in service. Only then does the leader check the
-/// proxies, and keep the members.
+/// Whether anything depends on the set of nodes in service. Only then does the leader check the
+/// proxies and maintain the member list.
 pub fn is_followed(state: &State) -> bool {
     let Some(ingress_nodes) = state.ingress_nodes() else { return false };
     let followers = [
@@ -55,8 +55,7 @@ pub fn is_followed(state: &State) -> bool {
     followers.contains(&true)
 }
 
-/// The members as they follow from the store alone, for a cluster whose proxies the leader does not
-/// check.
+/// Derives the members from the store alone, for a cluster whose proxies the leader does not check.
 pub fn assumed(state: &State) -> BTreeMap<NodeId, Member> {
     if state.routes().next().is_none() {
         return BTreeMap::new();
@@ -68,7 +67,7 @@ pub fn assumed(state: &State) -> BTreeMap<NodeId, Member> {
     state.nodes().filter(|node| is_ingress_node(node)).map(|node| (node.id, member(node))).collect()
 }
 
-/// The status of a node whose proxy is taken to serve.
+/// Returns the status of a node whose proxy is assumed to be serving.
 pub fn unchecked(node: &Node) -> IngressNodeState {
     if node.is_down() {
         IngressNodeState::Failed
@@ -79,7 +78,7 @@ pub fn unchecked(node: &Node) -> IngressNodeState {
     }
 }
 
-/// The status of a node with which nothing is wrong.
+/// Returns the status of a healthy node.
 pub(super) fn at_rest(node: &Node) -> IngressNodeState {
     match node.spec.availability {
         Availability::Drain => IngressNodeState::Drained,

@@ -1,14 +1,14 @@
 //! Which ingress nodes are in service, and when one of them may be taken out of service.
 //!
-//! Whatever sends clients to nodes reads `State::ingress_nodes`, and follows
-//! [`Entrance::in_service_among`]. It has a clause in two functions: `members::is_followed`, so
-//! that the leader checks the proxies while it is set up, and `leaving::awaited`, so that a node
-//! waits for it.
+//! Every mechanism that sends clients to nodes reads `State::ingress_nodes`, and follows
+//! [`Entrance::in_service_among`]. Each has a clause in two functions: `members::is_followed`, so
+//! that the leader checks the proxies while the mechanism is configured, and `leaving::awaited`, so
+//! that a departing node waits for it.
 //!
-//! * `members` says which nodes run a proxy, and what those tell a load balancer.
+//! * `members` decides which nodes run a proxy, and what those proxies report to a load balancer.
 //! * `standings` turns the results of proxy checks into a status for each node, and damps flapping.
-//! * `paths` finds the nodes whose proxies have lost their way to tasks.
-//! * `leaving` says how far a node has come with leaving.
+//! * `paths` finds the nodes whose proxies can't reach their tasks.
+//! * `leaving` reports a departing node's progress.
 //! * `floating` chooses the owner of each floating IP, and `floating_settings` adds, removes and
 //!   shows them.
 //! * `changes` checks and applies what users ask for.

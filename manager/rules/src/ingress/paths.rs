@@ -21,8 +21,8 @@ pub fn lacks_path(state: &State, suspects: &Suspects, node_id: NodeId, outage: &
     !outage.is_refused && homes.any(|home| is_suspect(node_id, home) || is_suspect(home, node_id))
 }
 
-/// Whether the node has no path to the tasks of a route that one of the nodes in `serving` still
-/// answers.
+/// Whether the node has no path to the tasks of a route that one of the nodes in `serving` can
+/// still serve.
 pub fn is_cut_off(
     state: &State,
     standings: &IngressFindings,

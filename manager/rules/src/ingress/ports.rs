@@ -2,8 +2,9 @@
 //! certain clients.
 //!
 //! A port is *blocked* if the node's firewall closes it, or if another node can't connect to it. A
-//! blocked port is *closed* until a client arrives there all the same. That one client is proof for
-//! as long as the block lasts, so a quiet night closes nothing.
+//! blocked port counts as *closed* until a client connects anyway. That one client proves that the
+//! port is only restricted for as long as the block lasts, so a period without traffic does not
+//! make it closed again.
 
 use shoal_model::NodeId;
 use shoal_model::route::proxy::Outage;
@@ -15,7 +16,7 @@ use std::time::Duration;
 /// How long a port that no other node has ever reached may wait for its first client.
 const FIRST_CLIENT_WAIT: Duration = Duration::from_secs(45);
 
-/// What the leader has last found out about each ingress node.
+/// The leader's latest check results for each ingress node.
 pub type IngressFindings = BTreeMap<NodeId, NodeFindings>;
 
 /// What prevents the clients of one ingress node from getting responses.
@@ -33,15 +34,15 @@ pub struct NodeFindings {
 }
 
 impl NodeFindings {
-    /// For each port, whether the proxy listens there and clients are kept from it.
+    /// For each port, whether the proxy is listening on it but clients can't reach it.
     pub fn blocked_ports(&self) -> [bool; 2] {
         self.closed.map(|barrier| matches!(barrier, Some(Barrier::Firewall | Barrier::Network)))
     }
 }
 
-/// The confirmed addresses at which no proxy answers, although their nodes have one. An address
-/// counts only if another of its family answers, because some networks let no machine reach their
-/// own public addresses.
+/// Returns the confirmed addresses at which no proxy responds, although their nodes run one. An
+/// address counts only if another address of the same family responds, because some networks don't
+/// let machines reach their own public addresses.
 pub fn silent_addresses(standings: &IngressFindings) -> Vec<(NodeId, IpAddr)> {
     let with_proxy = standings.iter().filter(|(_, standing)| standing.closed == [None; 2]);
     let tried = with_proxy.flat_map(|(node_id, standing)| {
@@ -66,7 +67,7 @@ pub enum Barrier {
     Network,
 }
 
-/// Remembers what the checks of one node have found. Its times are by a clock that never jumps.
+/// Remembers the check results for one node. Its times come from a monotonic clock.
 #[derive(Debug, Default)]
 pub struct NodeWatch([PortWatch; 2]);
 
@@ -76,19 +77,19 @@ struct PortWatch {
     block: Option<Block>,
 }
 
-/// What is known of a port from before its present block.
+/// What is known about a port from before it became blocked.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum Past {
     #[default]
     Unknown,
-    /// Another node has connected to it, or an earlier leader has reported a closed port. A block
-    /// needs no more proof.
+    /// Another node has connected to the port, or an earlier leader has reported a closed port. A
+    /// block then needs no further confirmation.
     Suspect,
-    /// An earlier leader has found nothing wrong. A block that is there at the first look was there
-    /// in its time too.
+    /// An earlier leader found nothing wrong. A block seen at the first check is assumed to have
+    /// existed under that leader too.
     Accepted,
-    /// An earlier leader has found nothing wrong, and the firewall has been seen open since. So
-    /// only a block by the network can date from that leader's time.
+    /// An earlier leader found nothing wrong, and the node's firewall has been seen open since. So
+    /// only a block in the network can date from that leader's term.
     AcceptedFromOutside,
 }
 
@@ -102,15 +103,15 @@ struct Block {
 }
 
 impl NodeWatch {
-    /// For a node that an earlier leader has watched. `was_reported`: that one has left a condition
-    /// about its ports.
+    /// Creates the state for a node that an earlier leader monitored. `was_reported`: that leader
+    /// left a condition about the node's ports.
     pub fn inherited(was_reported: bool) -> Self {
         let past = if was_reported { Past::Suspect } else { Past::Accepted };
         Self([PortWatch { past, block: None }; 2])
     }
 
-    /// Takes a node's answer, and whether another node has `reached` its ports just before, if one
-    /// could be asked.
+    /// Records a node's response, and whether another node `reached` its ports just before, if one
+    /// was available to test that.
     pub fn observe(
         &mut self,
         check: IngressCheck,
@@ -158,7 +159,7 @@ impl PortWatch {
             self.past = match (access, is_reached) {
                 (PortAccess::Open, Some(true)) => Past::Suspect,
                 (PortAccess::Open, None) if self.past == Past::Suspect => Past::Suspect,
-                // After a change of leader, the other nodes may not be ready for a question yet.
+                // After a leader change, the other nodes may not be ready to test the port yet.
                 (PortAccess::Open, None) if self.past != Past::Unknown => Past::AcceptedFromOutside,
                 _ => Past::Unknown,
             };

@@ -9,8 +9,8 @@ use shoal_store::State;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a proxy must serve after a planned absence. Its node finds its ways to the other nodes
-/// in that time.
+/// How long a proxy must serve after a planned absence before its node is back in service. The node
+/// uses that time to reconnect to the other nodes.
 const RECOVERY_PLANNED: Duration = Duration::from_secs(3);
 /// How long a proxy must serve after its first failure before its node is back in service. Each
 /// further failure doubles that.
@@ -19,21 +19,21 @@ const RECOVERY_MAX: Duration = Duration::from_secs(600);
 /// A failure that comes this long after the last one counts as a first one.
 const FAILURES_FORGOTTEN_AFTER: Duration = Duration::from_secs(1_800);
 
-/// A new proxy knows of a load balancer after this time, even of one that checks only once a
-/// minute.
+/// Within this time a new proxy has detected a load balancer, even one that sends health checks
+/// only once a minute.
 const BALANCER_SEEN_WITHIN: Duration = Duration::from_secs(200);
 
 /// What the leader's checks say about one node at this moment. The default is "nothing".
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Evidence {
-    /// A check of the node has ended, with whatever result.
+    /// A check of the node has completed, whatever its result.
     pub is_checked: bool,
     pub outcome: Option<ProxyOutcome>,
-    /// Whether clients are kept from a port that routes need, or the proxy from its tasks, if that
-    /// is known.
+    /// Whether clients can't reach a port that routes need, or the proxy can't reach its tasks.
+    /// `None` if unknown.
     pub is_blocked: Option<bool>,
     pub is_balanced: bool,
-    /// The node's daemon has not started before this time.
+    /// The earliest time at which the node's daemon can have started.
     pub started_at: Option<Timestamp>,
 }
 
@@ -69,8 +69,8 @@ pub fn settle(
         state.node(*node_id).is_some() && now < departure.until && !has_restarted
     });
     let mut nodes = watched(state);
-    // A load balancer needs no setting. It shows itself by its checks, and the set is kept from
-    // then on.
+    // A load balancer needs no configuration: it is detected by its health checks. From then on,
+    // the set of ingress nodes is maintained.
     if nodes.is_empty() && evidence.values().any(|evidence| evidence.is_balanced) {
         ingress_nodes.members = assumed(state);
         for (node_id, member) in &mut ingress_nodes.members {
@@ -81,8 +81,8 @@ pub fn settle(
             return;
         }
     }
-    // The first set is stored whole, so that the clients are not all sent to the node that has
-    // answered first.
+    // The initial set is stored only once every node's state is known. Otherwise all clients would
+    // be sent to the node that responded first.
     let is_known = |node: &&Node| node.is_down() || of(node.id).is_checked;
     if stored.members.is_empty() && !nodes.iter().all(is_known) {
         return;
@@ -107,7 +107,7 @@ pub fn settle(
 }
 
 /// Whether a node that is no longer an ingress node must keep its proxy, because clients still
-/// come.
+/// connect to it.
 fn is_still_needed(state: &State, stored: &Entrance, node_id: NodeId, now: Timestamp) -> bool {
     let Some(member) = stored.members.get(&node_id) else { return false };
     if member.standing < IngressNodeState::Leaving {
@@ -173,7 +173,7 @@ fn next_member(
 }
 
 /// Counts a failure of the node. A planned absence resets the count instead: the node has not
-/// failed, and its reboot may well have cured it.
+/// failed, and its reboot may well have fixed the earlier problem.
 fn count_failure(member: &mut Member, is_planned: bool, now: Timestamp) {
     let is_recent = now.since(member.failed_at) < FAILURES_FORGOTTEN_AFTER;
     member.failures = match (is_planned, is_recent) {

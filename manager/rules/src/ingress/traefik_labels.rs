@@ -7,7 +7,7 @@ use shoal_store::State;
 use shoal_traefik::Translation;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The routers that are closed or about to close, and the labels without an effect.
+/// Lists the routers that are closed or about to close, and the labels that have no effect.
 pub fn explain(state: &State, id: ServiceId) -> Vec<String> {
     let translation = state.translation();
     let unreviewed =
@@ -26,7 +26,8 @@ pub fn review(state: &State, spec: &ServiceSpec) -> Vec<String> {
     warnings(state.translation(), &state.translation_with(settings, Some(spec)))
 }
 
-/// Names each router of any service that is newly closed, and each new label without an effect.
+/// Returns a warning for each newly closed router of any service, and for each new label that has
+/// no effect.
 pub fn warnings(before: &Translation, after: &Translation) -> Vec<String> {
     let sentences = |translation: &Translation| {
         let reports =
@@ -38,8 +39,8 @@ pub fn warnings(before: &Translation, after: &Translation) -> Vec<String> {
     sentences(after).difference(&sentences(before)).cloned().collect()
 }
 
-/// The routes that appear, change or go, by the name of the service or the config with their
-/// router.
+/// Returns the routes that are added, changed or removed, keyed by the name of the service or
+/// config that defines their router.
 pub fn changes(before: &State, after: &State) -> BTreeMap<String, Vec<LabelRouteChange>> {
     let [old, new] =
         [before, after].map(|state| BTreeSet::from_iter(state.translation().all_reports()));

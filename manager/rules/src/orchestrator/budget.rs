@@ -1,5 +1,5 @@
 //! Applies the disruption budget of a [replica group](crate::data::replica_group) to the planner's
-//! decisions. Every planned stop of a task asks [`holds`] first.
+//! decisions. The planner calls [`holds`] before every planned stop of a task.
 
 use super::inputs::{Inputs, is_live, is_serving};
 use super::progress::{IN_FLIGHT, Progress, Stage, Step};
@@ -27,9 +27,10 @@ pub fn stopped_task(action: &StoreAction) -> Option<TaskId> {
     }
 }
 
-/// Whether the task must keep running for now, because its group lacks another member.
+/// Whether the task must keep running for now, because another member of its group is unavailable.
 pub(super) fn holds(inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) -> bool {
-    // A new leader does not know yet which nodes have died, perhaps along with the old one.
+    // A new leader does not know yet which nodes are down. Some may have failed together with the
+    // previous leader.
     let blind_time = inputs.proofs().blind_time();
     let left = inputs.steady_for.map_or(Duration::ZERO, |led| blind_time.saturating_sub(led));
     if !left.is_zero() && uses_budget(inputs, task) && inputs.service.rollout().parallelism > 0 {
@@ -39,7 +40,7 @@ pub(super) fn holds(inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) -> bool {
     blocker(inputs, task, pass).is_some()
 }
 
-/// Whether the task is a member whose stop has to wait for the others.
+/// Whether the task is a group member that may stop only while the other members are available.
 fn uses_budget(inputs: &Inputs<'_>, task: &Task) -> bool {
     let has_passed = |other| inputs.proofs().has_passed(other);
     inputs.members.is_some()
@@ -70,11 +71,12 @@ fn is_exempt(inputs: &Inputs<'_>, task: &Task) -> bool {
         })
 }
 
-/// Whether the task is a member that did not serve when the work that replaces it was asked for. It
-/// is replaced without waiting for its turn, because it may need its peers to get the same fix.
+/// Whether the task is a member that was already not serving when the operation that replaces it
+/// was requested. Such a task is replaced without waiting for its turn, because it may not recover
+/// until its peers have the same fix.
 ///
-/// A member that stops serving later may only be electing a leader because that work has stopped
-/// another one.
+/// A member that stops serving later doesn't count: it may only be electing a leader, because the
+/// operation has stopped another member.
 pub(super) fn is_broken(inputs: &Inputs<'_>, task: &Task) -> bool {
     if inputs.members.is_none() || is_serving(task) || inputs.is_on_down_node(task) {
         return false;
@@ -87,7 +89,8 @@ pub(super) fn is_broken(inputs: &Inputs<'_>, task: &Task) -> bool {
         || task.status.only_crashes()
 }
 
-/// When the last of the changes was made that need the task to stop.
+/// Returns the start time of the latest update, drain or volume operation that needs the task to
+/// stop.
 fn asked_at(inputs: &Inputs<'_>, task: &Task) -> Timestamp {
     let Inputs { state, service, .. } = *inputs;
     let update = service.unfinished_update().filter(|_| !is_current(state, service, task));
@@ -105,9 +108,9 @@ pub(super) fn is_slot_broken(inputs: &Inputs<'_>, step: &Step<'_>) -> bool {
     step.old.iter().all(|old| is_broken(inputs, old) && old.status.refusals.is_empty())
 }
 
-/// What an update of a group that has no slot in flight is waiting for.
+/// What a replica group's update is waiting for while none of its slots is being replaced.
 pub(super) enum UpdateWait<'a> {
-    /// It goes on now, or when a member that was just replaced is available.
+    /// The update continues now, or as soon as a member that was just replaced is available.
     Turn,
     /// A member is missing for another reason.
     Member(Unavailable<'a>),
@@ -138,7 +141,8 @@ pub(super) fn update_wait<'a>(
     }
 }
 
-/// Whether the member is on its way back, or else the deadline of its own update ends the wait.
+/// Whether the unavailable member is about to become available, or is in an update of its own whose
+/// deadline limits the wait.
 fn is_being_replaced(inputs: &Inputs<'_>, member: Unavailable<'_>) -> bool {
     let Unavailable { service, slot, absence } = member;
     let tasks = inputs.state.tasks_by_service(service.id);
@@ -150,8 +154,8 @@ fn is_being_replaced(inputs: &Inputs<'_>, member: Unavailable<'_>) -> bool {
             && live.all(|task| is_current(inputs.state, service, task)))
 }
 
-/// Another service of the group whose update has failed since this one's began. The same release
-/// would probably fail here too.
+/// Returns another service in the group whose update has failed since this service's update began.
+/// The same release would probably fail here too.
 pub(super) fn failed_peer<'a>(inputs: &Inputs<'a>, own: &UpdateStatus) -> Option<&'a Service> {
     let has_failed = |peer: &Service| {
         let Some(status) = &peer.update_status else { return false };

@@ -1,7 +1,7 @@
 //! A service with a canary: two versions side by side, each planned like a service of its own.
 //!
-//! Both count their slots from 1. A promotion therefore finds a new task beside an old one, as in
-//! an update that starts first, and the updater goes on from there.
+//! Both versions number their slots from 1. After a promotion, a slot therefore has a new task
+//! beside an old one, as in a start-first update, and the updater continues from that state.
 
 use super::desired::stop;
 use super::inputs::{DownNodes, Inputs, is_wanted};
@@ -50,17 +50,18 @@ pub(super) fn plan(inputs: &Inputs<'_>, canary: Canary) -> Pass {
     pass
 }
 
-/// Aborts or promotes the canary, if its requests say so.
+/// Aborts or promotes the canary if release analysis says so.
 fn follow_outcome(inputs: &Inputs<'_>) -> Option<Vec<StoreAction>> {
     let service = inputs.service;
-    // A canary that has a score could not be aborted, and waits for the user.
+    // If the status already has a score, an earlier abort of the canary was not possible. The
+    // canary then waits for the user.
     let status = service.update_status.as_ref().filter(|status| status.score.is_none())?;
     match inputs.outcome {
         AnalysisResult::Failed(score) => {
             let mut actions = fail_by_requests(inputs, status, score);
             let ends_canary = |action: &StoreAction| matches!(action, StoreAction::Update(Object::Service(new)) if new.canary().is_none());
-            // The tasks end in the same entry, or they would get the traffic of the virtual IP for
-            // a moment.
+            // Stop the canary's tasks in the same log entry. Otherwise they would briefly receive
+            // traffic through the virtual IP.
             if actions.iter().any(ends_canary) {
                 let own = inputs.tasks().filter(|task| is_wanted(task) && service.is_canary(task));
                 actions.extend(own.map(|task| stop(inputs, task)));

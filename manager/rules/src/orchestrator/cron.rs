@@ -1,7 +1,7 @@
 //! Scheduled jobs: decides when a run begins and ends. In between it is a job like any other.
 //!
-//! One write of the service marks a time as handled and begins its run. The store refuses that
-//! write if the service has changed, so no two leaders can act on the same time.
+//! A single write to the service marks a scheduled time as handled and starts its run. The store
+//! rejects that write if the service has changed, so two leaders can't both start the same run.
 
 use super::desired::stop;
 use super::inputs::{Inputs, NodePresence, is_live, is_wanted};
@@ -20,13 +20,13 @@ pub(super) fn plan(inputs: &Inputs<'_>, schedule: &Schedule, fill: impl FnOnce()
     let mut runs = inputs.service.runs.clone();
     let is_running = runs.find(RunState::Running).is_some();
     let factory = TaskFactory::new(inputs);
-    // An unassigned task may be waiting for a node that only the old spec asks for, so the run
-    // would never end.
+    // An unassigned task may be waiting for a node that only the old spec requires, in which case
+    // the run would never end.
     let waits_outdated = |task: &Task| {
         is_live(task) && task.status.state < TaskState::Assigned && factory.would_differ(task)
     };
-    // Its node would retry the old spec, perhaps for ever. An attempt that was running when the
-    // spec changed may end first.
+    // The task's node would retry the old spec, perhaps for ever. An attempt that was running when
+    // the spec changed is allowed to finish first.
     let retries_outdated = |task: &Task| {
         let crash = task.status.exits.last().filter(|exit| exit.is_crash());
         let has_failed_since = crash.map(|exit| exit.at) > inputs.service.history.changed_at;
@@ -53,7 +53,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, schedule: &Schedule, fill: impl FnOnce()
         runs.handled_until = now;
     }
     match runs.next_due(schedule) {
-        // All times that were missed make one run together.
+        // All missed scheduled times are combined into a single run.
         Some(due) if due <= now => {
             runs.handled_until = now;
             runs.add(due, None, schedule.overlap);
@@ -121,7 +121,7 @@ fn outcome(inputs: &Inputs<'_>, pass: &mut Pass) -> Option<RunState> {
     let wanted = || own().filter(|task| is_wanted(task));
     let places = match inputs.service.spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
-        // After a change of leaders, nodes take no tasks until they have reported.
+        // After a leader change, a node gets no tasks until it has reported to the new leader.
         ServiceMode::Global
             if inputs.state.nodes().any(|node| node.status.state == NodeState::Unknown) =>
         {

@@ -1,4 +1,5 @@
-//! When an update has made no progress for too long. See docs/reference/updates.md.
+//! The progress deadline, which detects an update that has made no progress for too long. See
+//! docs/reference/updates.md.
 
 use super::inputs::{Inputs, is_live, is_serving, is_wanted};
 use super::ports;
@@ -12,7 +13,8 @@ use shoal_model::{Service, Task, TaskState};
 use shoal_store::State;
 use std::time::Duration;
 
-/// The time that is left without further progress. `None`: the update has no deadline.
+/// Returns the time until the deadline, assuming no further progress. `None` if the update has no
+/// deadline.
 pub(super) fn left(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
@@ -30,8 +32,9 @@ pub(super) fn left(
     {
         allowed += service.drain_timeout(true);
     }
-    // Progress is the end of an old task, a place's first failure, or a step of a new task. None of
-    // them can repeat for ever, since a place that keeps failing is left out.
+    // Three events count as progress: an old task ends, a slot fails for the first time, or a new
+    // task advances a step. None of them can repeat for ever, because a slot that keeps failing is
+    // ignored.
     let tasks = inputs.state.tasks_by_service(service.id).map(|task| &**task);
     let retired = tasks.filter(|task| !is_wanted(task) && task.spec_version < service.spec_version);
     let failed = progress.steps.iter().filter_map(|step| step.failures.first().copied());
@@ -46,7 +49,8 @@ pub(super) fn left(
     let left = allowed.saturating_sub(idle.min(steady_for));
     let new = progress.steps.iter().filter_map(|step| step.new);
     let waited = new.filter_map(|task| ports::waited(inputs.state, task, inputs.now)).max();
-    // A rollback may keep a task that has been waiting since before it began.
+    // A rollback may keep a task that was already waiting when the rollback began, so count only
+    // from the rollback's start.
     let waited = waited.map(|waited| waited.min(inputs.now.age(status.started_at)));
     let for_port = ports::deadline(&service.spec).zip(waited);
     Some(
@@ -55,13 +59,13 @@ pub(super) fn left(
     )
 }
 
-/// Whether the task is to stop, and may be finishing its requests.
+/// Whether the task has been told to stop, and may be draining its connections.
 fn may_drain(task: &Task) -> bool {
     !is_wanted(task) && task.status.state == TaskState::Running
 }
 
-/// The user's deadline, or else the default plus the time that the specs grant to a stop and to a
-/// start.
+/// Returns the user's deadline, or else the default plus the time that the specs allow for stopping
+/// and starting a task.
 fn limit(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> {
     let spec = &inputs.service.spec;
     if let Some(ms) = spec.update_deadline_ms {
@@ -84,7 +88,7 @@ pub(super) fn spared<'a>(inputs: &Inputs<'_>, progress: &Progress<'a>) -> Option
             && !status.ready
             && status.has_had_no_fault()
     };
-    // A place is absent while its node is silent, and the task may be recovering all the same.
+    // A slot counts as absent while its node is unreachable, but its task may still be recovering.
     let unfailed =
         progress.at(&[Stage::Moving, Stage::Absent]).filter(|step| step.failures.is_empty());
     let tasks = unfailed.flat_map(|step| step.tasks.live());
@@ -93,7 +97,7 @@ pub(super) fn spared<'a>(inputs: &Inputs<'_>, progress: &Progress<'a>) -> Option
         .filter(|_| inputs.service.spec.update_deadline_ms.is_none())
 }
 
-/// The reason for the status of an update whose deadline has passed.
+/// Returns the status message for an update that has missed its deadline.
 pub(super) fn why_late(inputs: &Inputs<'_>, progress: &Progress<'_>) -> String {
     let mut new = progress.steps.iter().filter_map(|step| step.new);
     let missed_port = |task| ports::missed_port(inputs.state, inputs.service, task, inputs.now);
@@ -119,7 +123,8 @@ pub(super) fn why_late(inputs: &Inputs<'_>, progress: &Progress<'_>) -> String {
     format!("no progress within the deadline of {deadline:?}{cause}")
 }
 
-/// What becomes of an update whose new task does not begin to serve, and how to end it sooner.
+/// Describes what will happen to an update whose new task doesn't start serving, and how to end the
+/// update sooner.
 pub fn outlook(state: &State, service: &Service) -> String {
     let spec = &service.spec;
     let usual = DEADLINE_DEFAULT + start_period(spec);

@@ -14,8 +14,8 @@ pub(super) const fn start(task: &Task) -> StoreAction {
     StoreAction::SetDesired { task_id: task.id, desired: TaskState::Running }
 }
 
-/// Stops a task, and keeps its record. If its node is lost, the same action gives it up, so the
-/// store rejects the stop if the node has returned meanwhile.
+/// Stops a task and keeps its record. If its node is lost, the same action also marks the task as
+/// given up, so the store rejects the action if the node has returned meanwhile.
 pub(super) fn stop(inputs: &Inputs<'_>, task: &Task) -> StoreAction {
     // A task that was never told to run has no fence to wait for.
     let is_over =
@@ -33,7 +33,7 @@ pub(super) fn stop_unless_changed(task: &Task) -> StoreAction {
     StoreAction::Update(Object::Task(Box::new(task)))
 }
 
-/// Stops a task, and has its record deleted afterwards. `None` if that was asked already.
+/// Stops a task and marks its record for deletion. `None` if it is already marked.
 pub fn remove(task: &Task) -> Option<StoreAction> {
     let desired = TaskState::Remove;
     (task.desired < desired).then_some(StoreAction::SetDesired { task_id: task.id, desired })
@@ -63,8 +63,8 @@ fn can_be_given_up(inputs: &Inputs<'_>, task: &Task) -> bool {
         && node.is_some_and(|node| node.is_down())
 }
 
-/// For how long a node that was cut off may still send connections to an unwanted task. A task that
-/// is given up gets its stop signal as soon as its own node returns.
+/// Returns how much longer a partitioned node may send connections to an unwanted task. A task that
+/// is given up receives its stop signal as soon as its own node returns.
 fn draining_left(inputs: &Inputs<'_>, task: &Task) -> Duration {
     if task.skips_draining || !task.needs_network() || task.status.state != TaskState::Running {
         return Duration::ZERO;

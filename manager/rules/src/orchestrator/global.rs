@@ -1,4 +1,4 @@
-//! Global services: one task on every node that fits.
+//! Global services: one task on every eligible node.
 
 use super::desired::stop;
 use super::inputs::{Inputs, ReplicaKey};
@@ -11,8 +11,8 @@ use crate::task::placement_admits;
 use shoal_model::{Node, Task, TaskState};
 use shoal_store::holds_node;
 
-/// Settles the task of every node, and gives one to each node that fits and has none. Only a canary
-/// is limited to `nodes_max` of them.
+/// Reconciles the task on every node, and creates one on each eligible node that has none. The
+/// limit `nodes_max` applies only to a canary.
 pub(super) fn plan(inputs: &Inputs<'_>, nodes_max: u64) -> Pass {
     let mut pass = Pass::default();
     let placement = &inputs.service.spec.task.placement;
@@ -40,7 +40,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, nodes_max: u64) -> Pass {
         match settle(inputs, slot, &mut pass) {
             Occupancy::Vacant(vacancy) => vacant.push((key, vacancy)),
             Occupancy::Gone => vacant.push((key, Vacancy::default())),
-            // A canary on a node that is down gets no requests, so another node may have one.
+            // A canary task on a down node gets no requests, so it doesn't count against the limit.
             Occupancy::Taken if node.is_some_and(|node| node.is_down()) => {}
             Occupancy::Taken | Occupancy::Leaving | Occupancy::Closing => capacity -= 1,
         }
@@ -57,12 +57,14 @@ pub(super) fn plan(inputs: &Inputs<'_>, nodes_max: u64) -> Pass {
     pass
 }
 
-/// Whether a wanted task stays for now on a node that is not to have it. A job is left to finish.
-/// On a drained node a service stops last, because the other tasks may need it.
+/// Whether a wanted task keeps running for now on a node that is no longer eligible for it. A job
+/// is allowed to finish. On a drained node a global service stops last, because the other tasks may
+/// need it.
 fn stays(inputs: &Inputs<'_>, task: &Task, pass: &mut Pass) -> bool {
     let state = inputs.state;
     if !holds_node(task) {
-        // A job that is done here must not run again when the node fits again.
+        // A job that has finished on this node must not run again when the node becomes eligible
+        // again.
         let is_done = task.status.state == TaskState::Complete || task.runs_at_most_once();
         return task.of_job && task.status.state.is_terminal() && is_done;
     }

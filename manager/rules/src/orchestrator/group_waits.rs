@@ -1,4 +1,5 @@
-//! The planned work that waits for a member of a replica group, or would have to.
+//! Finds the updates, drains and moves that are waiting, or would have to wait, for a member of a
+//! replica group.
 
 use crate::data::replica_group::{Absence, Member, Members, Unavailable, members_on};
 use crate::orchestrator::{Reason, eviction, is_current};
@@ -9,7 +10,7 @@ use shoal_model::sentence;
 use shoal_model::{NodeId, Service, Task, TaskState, Volume};
 use shoal_store::{State, holds_node};
 
-/// A task that planned work can't stop yet.
+/// A task that an update, a drain or a move can't stop yet.
 #[derive(Debug, Clone, Copy)]
 pub struct Wait<'a> {
     pub task: &'a Task,
@@ -44,7 +45,7 @@ impl Wait<'_> {
         sentence!("{wait}. {how}", wait, how = self.work.how_to_override(state, self.task))
     }
 
-    /// Whether an update waits, and not a drain or a move.
+    /// Whether the waiting operation is an update, as opposed to a drain or a move.
     pub fn is_of_update(&self) -> bool {
         self.work == Work::Update
     }
@@ -94,15 +95,15 @@ impl Work {
     }
 }
 
-/// The gravest wait among the tasks of the service.
+/// Returns the most severe wait among the service's tasks.
 pub fn wait_of<'a>(state: &'a State, service: &'a Service, now: Moment) -> Option<Wait<'a>> {
     let members = Members::of(state, service, now)?;
     let waits = state.tasks_by_service(service.id).filter_map(|task| wait(&members, task, now));
     waits.min_by_key(|wait| (!wait.blocker.absence.is_lasting(), wait.is_routine(state)))
 }
 
-/// The services of the group whose updates wait while a member of `service` does not work. A new
-/// spec for `service` may be the only thing that ends their wait.
+/// Returns the services in the group whose updates are blocked while a member of `service` is not
+/// working. A new spec for `service` may be the only way to unblock them.
 pub fn waiting_for<'a>(state: &'a State, service: &'a Service, now: Moment) -> Vec<&'a Service> {
     let Some(members) = Members::of(state, service, now) else { return Vec::new() };
     let is_broken = |member: &Member<'_>| match member.absence {
@@ -198,8 +199,9 @@ pub fn check_drain(state: &State, node_id: NodeId, now: Moment) -> Result<(), Fa
     drain_refusal(state, node_id, now).map_or(Ok(()), |why| Err(Failure::precondition(why)))
 }
 
-/// Why the drain of a node could not finish. A member with a local volume stays down until its node
-/// is activated, so every such member on a drained node counts, even if it still runs.
+/// Returns why a drain of the node could not finish. A member with a local volume stays down until
+/// its node is activated again, so every such member on a drained node counts as unavailable, even
+/// if it is still running.
 pub fn drain_refusal(state: &State, node_id: NodeId, now: Moment) -> Option<String> {
     let is_drained = |id| id == node_id || state.node(id).is_some_and(|it| it.drain().is_some());
     members_on(state, node_id, now).find_map(|(members, task)| {

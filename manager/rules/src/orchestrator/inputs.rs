@@ -20,20 +20,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a job that can't be restarted waits for its node before it has failed.
+/// How long a job that can't be restarted waits for its unreachable node before it counts as
+/// failed.
 const JOB_NODE_WAIT: Duration = Duration::from_secs(600);
 
-/// What the leader knows beyond the store.
+/// The leader's in-memory state, which is not in the store.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaderMemory<'a> {
     /// For how long this leader has run without a stall. `None`: updates have no deadlines.
     pub steady_for: Option<Duration>,
-    /// For how long each node that is down has been known to be.
+    /// How long the leader has known each down node to be down.
     pub down_for: &'a BTreeMap<NodeId, Duration>,
-    /// What the requests say about the service's update or canary.
+    /// The result of release analysis for the service's update or canary.
     pub outcome: AnalysisResult,
-    /// The tasks that must follow their group, or an uploaded bind mount that was written to, to
-    /// another node.
+    /// The tasks that must move to another node, to join their group or an uploaded bind mount that
+    /// was written to.
     pub stragglers: &'a BTreeSet<TaskId>,
     /// The tasks of other services that the same pass stops.
     pub stopping: &'a BTreeSet<TaskId>,
@@ -111,7 +112,7 @@ impl<'a> Inputs<'a> {
     }
 }
 
-/// Where one task of a service belongs.
+/// Identifies one replica of a service: by slot, or by node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ReplicaKey {
     /// A slot of a replicated service.
@@ -121,7 +122,7 @@ pub(crate) enum ReplicaKey {
 }
 
 impl ReplicaKey {
-    /// The slot number that tasks of this place carry.
+    /// Returns the slot number that this replica's tasks have.
     pub(crate) const fn slot(self) -> u64 {
         match self {
             Self::Slot(slot) => slot,
@@ -137,10 +138,10 @@ pub struct DownNodes<'a> {
     down_for: &'a BTreeMap<NodeId, Duration>,
     /// The time from a node being declared down to its tasks being given up.
     grace: Duration,
-    /// From a node being declared down to the certainty that its `stop` tasks are dead.
+    /// The time from a node being declared down until its `stop` tasks are certain to be dead.
     fence: Duration,
-    /// Replaces `fence` for a node that signed off, because its lease may have been renewed just
-    /// before.
+    /// Used instead of `fence` for a node that announced its shutdown, because its lease may have
+    /// been renewed just before.
     goodbye_fence: Duration,
 }
 
@@ -149,8 +150,8 @@ pub struct DownNodes<'a> {
 pub enum NodePresence {
     /// The node is reachable, or may be again soon, so its reports are believed.
     Present,
-    /// The node is down, but for this long the task is not replaced: the service gives the node
-    /// more time, or the task is fenced and may still be running.
+    /// The node is down, but the task is not replaced until this much more time has passed. Either
+    /// the service allows the node more time, or the task is fenced and may still be running.
     Awaited(Duration),
     /// The node is given up, and a replacement for the task may start.
     Lost,
@@ -193,7 +194,8 @@ impl<'a> DownNodes<'a> {
         let down_for = self.down_for.get(&node_id).copied().unwrap_or_default();
         let wait = match (task.on_partition, node.status.state == NodeState::Disconnected) {
             _ if task.is_given_up => Duration::ZERO,
-            // Its next run must not start beside it either, unless a fence has ended it.
+            // The job's next run must not start while this task may be running either, unless a
+            // fence has ended the task.
             (fencing, _)
                 if task.runs_at_most_once()
                     && (is_wanted(task) || fencing == OnPartition::Keep) =>
@@ -208,10 +210,12 @@ impl<'a> DownNodes<'a> {
         if down_for < wait { NodePresence::Awaited(wait - down_for) } else { NodePresence::Lost }
     }
 
-    /// Whether nothing has to wait for the end of this unwanted task. On a node that has returned,
-    /// even a task that was given up is waited for, because its end is about to be reported.
+    /// Whether this unwanted task is given up, so that nothing has to wait for it to end. The
+    /// exception is a task on a node that has returned: it is waited for again, because the node is
+    /// about to report its end.
     ///
-    /// Below feature level 11 the store does not record this, and each leader infers it anew.
+    /// Below feature level 11 the store does not record that a task is given up, so each leader
+    /// infers it again.
     pub(crate) fn is_given_up(&self, task: &Task) -> bool {
         let node = task.node_id.and_then(|id| self.state.node(id));
         if self.state.feature_level() >= level::V0_4 && node.is_some_and(|node| node.is_down()) {

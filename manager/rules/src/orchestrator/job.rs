@@ -1,14 +1,14 @@
-//! Jobs: each slot runs until one task has completed. A run is a `spec_version`, and the next run
-//! stops it at once.
+//! Jobs: each slot runs until one task has completed. Each `spec_version` is one run, and a new run
+//! stops the previous one immediately.
 //!
-//! The completed task stays wanted and keeps its place taken, so neither a new leader nor a short
-//! history repeats it.
+//! A completed task stays wanted and keeps occupying its slot, so neither a leader change nor a
+//! short task history makes it run again.
 
 use super::desired::remove;
 use super::inputs::Inputs;
 use shoal_model::store::command::StoreAction;
 
-/// Removes the tasks of earlier runs. Their places stay blocked until they have stopped.
+/// Removes the tasks of earlier runs. Their slots stay blocked until those tasks have stopped.
 pub(super) fn end_earlier_runs(inputs: &Inputs<'_>) -> Vec<StoreAction> {
     let tasks = inputs.state.tasks_by_service(inputs.service.id);
     tasks

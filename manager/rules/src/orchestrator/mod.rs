@@ -1,10 +1,11 @@
-//! Makes tasks from services, so that each slot of a service (or each node of a global service) has
-//! one task. Nothing else starts, stops or replaces the task of a slot.
+//! Creates tasks from services, so that each slot of a service (or each node of a global service)
+//! has one task. No other code starts, stops or replaces a slot's task.
 //!
 //! * `replicated` and `global` decide which slots there must be.
 //! * `planner` decides one slot, from the facts in `slot`, `reason` and `version`.
-//! * `turns` and `updater` choose the slots in which a planned replacement or an update goes on.
-//! * `budget` holds a planned stop back while a replica group lacks another member.
+//! * `turns` and `updater` choose the slots in which a planned replacement or an update may
+//!   proceed.
+//! * `budget` delays a planned stop while another member of the replica group is unavailable.
 //! * `desired` has the actions that change a desired state.
 
 mod budget;
@@ -76,8 +77,8 @@ fn plan_tasks(inputs: &Inputs<'_>) -> Pass {
         return Pass { actions: corrections, wake_after: None };
     }
     if let Some(trial) = service.canary() {
-        // The mark of an oversized service would replace the canary's status, and with that promote
-        // it.
+        // Marking the service as oversized would overwrite the canary's status, which would promote
+        // the canary.
         let fits = expansion::own_bytes(state, &service.spec).is_ok();
         return if fits { canary::plan(inputs, trial) } else { evict(inputs, Pass::default()) };
     }
@@ -116,7 +117,8 @@ fn evict(inputs: &Inputs<'_>, mut pass: Pass) -> Pass {
     pass
 }
 
-/// A prepared task for a slot. `None`: its placeholders make its spec too large.
+/// Returns a new prepared task for a slot. `None` if its spec is too large once the placeholders
+/// are expanded.
 pub fn task_for_slot(
     state: &State,
     service: &Service,

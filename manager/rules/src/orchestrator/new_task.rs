@@ -1,4 +1,4 @@
-//! A new task of a service.
+//! Creates new tasks for a service.
 
 use super::inputs::{Inputs, ReplicaKey};
 use super::reason::Reason;
@@ -19,8 +19,8 @@ use shoal_model::{Meta, Service, Task, TaskId, TaskSpec, TaskState, TaskStatus, 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// The longest minimum healthy time of a task that replaces one of its own version. The version is
-/// known to work, and a drain must not run into its timeout because of a long monitor window.
+/// Upper limit on the minimum healthy time of a task that replaces a task of the same version. That
+/// version is known to work, and a long monitor window must not make a drain time out.
 const MOVED_MIN_HEALTHY_MAX_NS: u64 = 60_000_000_000;
 
 /// Makes tasks of one version, which share one copy of the spec.
@@ -42,7 +42,8 @@ impl<'a> TaskFactory<'a> {
         Self::of(inputs, Cow::Borrowed(inputs.service))
     }
 
-    /// A factory for the version of an outdated task. `None` if that can't be made any more.
+    /// Returns a factory for the version of an outdated task. `None` if tasks of that version can
+    /// no longer be created.
     pub(crate) fn of_version(inputs: &'a Inputs<'a>, old: &Task) -> Option<Self> {
         let service = service_of(inputs.state, inputs.service, old)?;
         Some(Self {
@@ -95,19 +96,20 @@ impl<'a> TaskFactory<'a> {
         self.service.spec_version == self.inputs.service.spec_version
     }
 
-    /// Whether the tasks are those of a running update, which fails if one of them does.
+    /// Whether the new tasks belong to a running update, so that a task failure fails the update.
     fn is_monitored(&self) -> bool {
         self.is_current() && is_updating(&self.service)
     }
 
-    /// The creation of a task in a vacant slot. Nothing is left to allocate, so it is pending at
-    /// once. `None`: the values of its node make its spec too large.
+    /// Returns the action that creates a task in a vacant slot. Nothing is left to allocate, so the
+    /// task is pending immediately. `None` if its spec is too large once the node's placeholders
+    /// are expanded.
     pub(crate) fn fill(&self, place: ReplicaKey, vacancy: Vacancy<'_>) -> Option<StoreAction> {
         let own = vacancy.version_of.and_then(|old| Self::of_version(self.inputs, old));
         own.as_ref().unwrap_or(self).make(place, TaskState::Running, vacancy.not_before)
     }
 
-    /// Works like [`Self::fill`], but the task only gets ready to start.
+    /// Like [`Self::fill`], but the task is only prepared, not started.
     pub(crate) fn prepare(
         &self,
         place: ReplicaKey,
@@ -116,7 +118,8 @@ impl<'a> TaskFactory<'a> {
         self.make(place, TaskState::Ready, not_before)
     }
 
-    /// A task that is made now would have another spec than `task`, which is not assigned yet.
+    /// Whether a task created now would have a different spec from `task`, which is not assigned
+    /// yet.
     pub(crate) fn would_differ(&self, task: &Task) -> bool {
         let Ok(made) = container_of(self.inputs.state, &self.service, task) else {
             return true;

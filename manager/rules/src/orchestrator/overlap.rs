@@ -10,8 +10,8 @@ use std::time::Duration;
 /// How long a successor waits for memory that other replacements on its node are about to free.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// How often a waiting successor checks for free memory. It has to poll, because the tasks of other
-/// services cause no pass for its service.
+/// How often a waiting successor checks for free memory. Polling is needed because changes to other
+/// services' tasks don't trigger a pass for this service.
 pub(super) const LOOK_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,8 +22,8 @@ pub(super) enum Overlap {
     Lacks(Compromise),
 }
 
-/// Decides about the prepared task `new`. The successors on a node get their memory in a fixed
-/// order, so two decisions of one pass never count on the same memory.
+/// Decides whether the prepared task `new` can run beside the old one. Successors on a node get
+/// their memory in a fixed order, so two decisions in one pass never count on the same memory.
 pub(super) fn of(inputs: &Inputs<'_>, new: &Task) -> Overlap {
     let Inputs { state, service, now, .. } = *inputs;
     let Some(node_id) = new.node_id else { return Overlap::Fits };
@@ -57,7 +57,7 @@ pub(super) fn of(inputs: &Inputs<'_>, new: &Task) -> Overlap {
     }
 }
 
-/// Tells the user of the first compromise of an update.
+/// Records a note for the user the first time that an update has to compromise for lack of memory.
 pub(super) fn note(inputs: &Inputs<'_>, new: &Task, overlap: Overlap) -> Option<StoreAction> {
     let Inputs { state, service, now, .. } = *inputs;
     let Overlap::Lacks(compromise) = overlap else { return None };

@@ -1,5 +1,5 @@
-//! Services whose tasks would be too large to make. Validation refuses them, but a global one grows
-//! with the cluster.
+//! Handles services whose tasks would be too large to create. Validation rejects such services, but
+//! a global service can become too large as the cluster grows.
 //!
 //! Such a service is marked as failed and gets no new task until its spec changes. Its running
 //! tasks are left alone.
@@ -13,12 +13,13 @@ use shoal_model::service::{UpdateState, UpdateStatus};
 use shoal_model::store::command::{Object, StoreAction};
 use shoal_model::{Service, ServiceMode, TaskState, TaskStatus};
 
-/// Sets or clears the mark. `None`: the service is fine, and is planned as usual.
+/// Sets or clears the mark of an oversized service. `None` if the service is within the limit and
+/// is planned as usual.
 pub(super) fn plan(inputs: &Inputs<'_>) -> Option<Pass> {
     let service = inputs.service;
     let Err(why) = expansion::own_bytes(inputs.state, &service.spec) else {
-        // For other services the updater replaces the mark. It never looks at a job, so a job's
-        // mark is cleared here.
+        // For other services the updater overwrites the mark. The updater never runs for a job, so
+        // a job's mark is cleared here.
         let is_marked_job = service.spec.job.is_some() && service.update_status.is_some();
         return is_marked_job.then(|| {
             let cleared = Box::new(Service { update_status: None, ..service.clone() });
@@ -42,7 +43,8 @@ pub(super) fn plan(inputs: &Inputs<'_>) -> Option<Pass> {
     Some(pass)
 }
 
-/// A task that shows the reason in `svc ps`. It is never wanted, so no node gets it.
+/// Creates a task whose only purpose is to show the error in `svc ps`. It is never wanted, so it is
+/// never assigned to a node.
 fn rejected_task(inputs: &Inputs<'_>, err: String) -> [StoreAction; 2] {
     let slot = u64::from(inputs.service.spec.mode != ServiceMode::Global);
     let task = TaskFactory::new(inputs).unfilled(ReplicaKey::Slot(slot), TaskState::Shutdown, None);

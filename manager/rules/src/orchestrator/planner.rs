@@ -1,10 +1,10 @@
-//! Decides one slot: which of its tasks stop, which start, and whether it needs a new one.
+//! Plans one slot: which of its tasks stop, which start, and whether it needs a new task.
 //!
-//! Every replacement takes the same steps, whatever its [`Reason`]. A successor is prepared beside
-//! the old task. When the slot has its turn, either the successor starts and the old task stops
-//! once that has passed, or the old task stops and the successor starts once that has ended or is
-//! given up. [`turns`](super::turns) and the [`updater`](super::updater) only choose which slots
-//! have their turn.
+//! Every replacement takes the same steps, whatever its [`Reason`]. First a successor is prepared
+//! beside the old task. When it is the slot's turn, one of two things happens. With start-first,
+//! the successor starts, and the old task stops once the successor has passed its checks. With
+//! stop-first, the old task stops, and the successor starts once the old task has ended or is given
+//! up. [`turns`](super::turns) and the [`updater`](super::updater) only choose which slots go next.
 
 use super::budget;
 use super::desired::{start, stop};
@@ -23,12 +23,12 @@ use shoal_model::{Availability, NodeState, Task, TaskState, Timestamp};
 use shoal_store::{check_fit, holds_node};
 use std::time::Duration;
 
-/// A node that has returned has reported on all of its tasks within this time. Until then the store
-/// may show a task as serving that a reboot has ended.
+/// A node that reconnects reports on all its tasks within this time. Until then, the store may show
+/// a task as serving although a reboot has ended it.
 const RETURN_REPORTED_WITHIN: Duration = Duration::from_secs(10);
 
-/// How long an evicted task stays while the refusal of its replacement may be out of date, or due
-/// to a node that is about to reconnect.
+/// How long an evicted task keeps running after the scheduler found no node for its replacement.
+/// That result may be out of date, or due to a node that is about to reconnect.
 const REFUSAL_GRACE: Duration = Duration::from_secs(5);
 
 /// The state of a slot after its tasks were examined.
@@ -62,13 +62,14 @@ struct Planner<'a, 'p> {
     live: Vec<Live<'a>>,
     /// When the restart policy allows the next task.
     not_before: Option<Timestamp>,
-    /// A task that has ended keeps the slot.
+    /// A task has ended but still occupies the slot.
     is_finished: bool,
     /// A successor has ended, and its restart policy allows no other.
     is_out_of_attempts: bool,
     /// The slot has lost a task, and the update's version is not the cause.
     has_lost_task: bool,
-    /// A task that may be running was stopped, which the slot does not show yet.
+    /// This pass has stopped a task that may be running. The slot's stored tasks don't show that
+    /// yet.
     has_stopped: bool,
 }
 
@@ -107,7 +108,7 @@ impl<'a> Planner<'a, '_> {
         self.pass.actions.push(stop(self.inputs, task));
     }
 
-    /// Decides about the tasks that have ended without being asked to.
+    /// Applies the restart policy to the tasks that ended without being told to stop.
     fn apply_restart_policy(&mut self) {
         let inputs = self.inputs;
         for task in self.slot.wanted().filter(|task| task.status.state.is_terminal()) {
@@ -177,15 +178,15 @@ impl<'a> Planner<'a, '_> {
     }
 
     /// Whether a task on a lost node may well be running, and so stays wanted for now. If its node
-    /// returns before a replacement serves, it has never stopped.
+    /// returns before a replacement is serving, the task continues without interruption.
     fn is_stranded(&self, task: &Task) -> bool {
         task.desired == TaskState::Running
             && task.on_partition == OnPartition::Keep
             && task.node_id.is_some_and(|id| self.inputs.state.node(id).is_some())
     }
 
-    /// Whether the task tries a new version beside an older task that serves at least as well. It
-    /// needs no replacement of its own, because the update makes another.
+    /// Whether the task is trying a new version beside an older task that serves at least as well.
+    /// Such a task needs no replacement, because the update creates another one.
     fn is_needless_trial(&self, task: &Task) -> bool {
         let is_down = |task| self.inputs.is_on_down_node(task);
         let serves = is_serving(task) && !is_down(task);
@@ -202,8 +203,8 @@ impl<'a> Planner<'a, '_> {
         let inputs = self.inputs;
         let outdated =
             Vec::from_iter(self.live.iter().copied().filter(|it| it.generation != u64::MAX));
-        // The oldest is kept, because a later one is from an interrupted update, and has not proved
-        // itself either.
+        // Keep the oldest task. A later one comes from an interrupted update, and is not known to
+        // work either.
         let Some(kept) = outdated.iter().find(|it| is_serving(it.task)).or(outdated.first()) else {
             return;
         };
@@ -230,8 +231,8 @@ impl<'a> Planner<'a, '_> {
         }
     }
 
-    /// The successor on trial that takes the only capacity in which the slot's own version could
-    /// run.
+    /// Returns the new-version successor, if it occupies the only capacity in which the slot's own
+    /// version could run.
     fn trial_in_the_way(&self, old: &Task) -> Option<&'a Task> {
         let state = self.inputs.state;
         let is_refused = !old.status.refusals.is_empty() && self.slot.is_restored(old);
@@ -261,7 +262,8 @@ impl<'a> Planner<'a, '_> {
         }
     }
 
-    /// A successor that is no longer needed loses to the old task, until it has proved itself.
+    /// Ranks duplicate tasks. A successor that is no longer needed ranks below the old task, unless
+    /// it has already proved healthy.
     fn rank(&self, task: &Task) -> impl Ord + use<> {
         let is_trusted = !is_watched(task) || self.inputs.proofs().of(task) > Proof::None;
         let may_run = task.desired == TaskState::Running && holds_node(task);
@@ -282,7 +284,8 @@ impl<'a> Planner<'a, '_> {
             let staying = |generation| {
                 self.live.iter().find(|it| it.reason.is_none() && it.generation == generation)
             };
-            // A successor of the slot's version counts even if no other could be made any more.
+            // An existing successor with the slot's version counts, even if tasks of that version
+            // can no longer be created.
             let is_kept = !factory.is_current()
                 || (keeps_versions(inputs.service) && staying(old.generation).is_some());
             let generation = if is_kept { old.generation } else { u64::MAX };
@@ -329,8 +332,8 @@ impl<'a> Planner<'a, '_> {
         false
     }
 
-    /// Whether the old task of a planned replacement is to stop without a further turn: its
-    /// successor has passed, or no node can take that.
+    /// Whether the old task of a planned replacement should stop without waiting for another turn:
+    /// its successor has passed its checks, or no node can run the successor.
     fn is_moved(&mut self, new: &Task, reason: Reason) -> bool {
         let Inputs { state, now, .. } = *self.inputs;
         let proofs = self.inputs.proofs();
@@ -342,7 +345,8 @@ impl<'a> Planner<'a, '_> {
         if new.status.refusals.is_empty() {
             return proofs.has_passed(new);
         }
-        // The version of a running update may fit where the slot's own does not.
+        // The version that a running update deploys may fit on a node where the slot's own version
+        // does not.
         let is_tried = |it: &Live<'_>| {
             it.generation == u64::MAX && it.reason.is_none() && it.task.status.refusals.is_empty()
         };
@@ -360,8 +364,8 @@ impl<'a> Planner<'a, '_> {
         is_final || left.is_zero()
     }
 
-    /// Replaces a lost task that leaves only a successor on trial behind, which must not inherit
-    /// the slot.
+    /// Replaces a lost task if the slot's only remaining task is an unproven successor with a new
+    /// version. That successor must not take over the slot.
     fn restore_version(&mut self) {
         if self.has_lost_task
             && !self.live.is_empty()
@@ -378,7 +382,8 @@ impl<'a> Planner<'a, '_> {
     fn start_prepared(&mut self) {
         let service = self.inputs.service;
         let prepared = self.live.iter().filter(|it| it.task.desired == TaskState::Ready);
-        // The slot's own version comes before a successor that has not had its turn.
+        // A task with the slot's own version starts before a new-version successor whose turn has
+        // not come.
         let Some(&first) = prepared.min_by_key(|it| it.generation) else { return };
         let may_overlap = keeps_versions(service) && self.slot.starts_first(service);
         let mut running = self.live.iter().filter(|it| it.task.desired == TaskState::Running);
@@ -412,10 +417,12 @@ impl<'a> Planner<'a, '_> {
     }
 }
 
-/// How much longer `task` goes on starting as the replacement of `old`, whose node has just
-/// returned. `None` if it is no such task, or if `old` is known to have survived.
+/// Returns how much longer `task` may continue to start as the replacement for `old`, whose node
+/// has just returned. `None` if `task` is no such replacement, or if `old` is known to have
+/// survived.
 fn still_needed_for(inputs: &Inputs<'_>, task: &Task, old: &Task) -> Option<Duration> {
-    // The successor of a drain that has ended is dropped at once, unless it already serves.
+    // When a drain has ended, a successor created for it is dropped immediately, unless it is
+    // already serving.
     let is_planned = task.proof_times.is_some() && inputs.service.unfinished_update().is_none();
     let replaces = task.desired == TaskState::Running
         && (!is_planned || is_serving(task))

@@ -14,10 +14,9 @@ use std::time::Duration;
 /// slow runtime and a short migration, and the old task serves meanwhile.
 const DEADLINE_DEFAULT: Duration = Duration::from_secs(120);
 
-/// Most changes of the routes replace no task, so a task that is not ready may be waiting for a
-/// port that no route has any more. This gives such tasks the present ports. A task that serves is
-/// never written, because below feature level 11 that would restart its
-/// monitor window.
+/// Updates tasks that are not ready with the routes' current ports. Most route changes replace no
+/// task, so such a task may be waiting for a port that no route uses any more. A serving task is
+/// never updated, because below feature level 11 that would restart its monitor window.
 pub(super) fn corrections(state: &State, service: &Service) -> Vec<StoreAction> {
     let ports = route_ports(state, service);
     let tasks = state.tasks_by_service(service.id).filter(|task| {
@@ -36,22 +35,22 @@ pub(super) fn corrections(state: &State, service: &Service) -> Vec<StoreAction> 
 pub(super) fn deadline(spec: &ServiceSpec) -> Option<Duration> {
     match spec.update_deadline_ms {
         Some(ms) => (ms > 0).then(|| Duration::from_millis(ms)),
-        // A task that writes data gets longer: its first start may set up a database, and no old
-        // task serves in its place.
+        // A task that writes data gets more time: its first start may initialize a database, and no
+        // old task is serving meanwhile.
         None if spec.task.writes_data() => Some(slow_start::DEADLINE_DEFAULT + start_period(spec)),
         None => Some(DEADLINE_DEFAULT + start_period(spec)),
     }
 }
 
-/// For how long only a closed port has kept the task from serving. Its record has not changed since
-/// that began.
+/// Returns how long the task has been waiting for nothing but a closed port. The task's record has
+/// not changed since that wait began.
 pub(super) fn waited(state: &State, task: &Task, now: Moment) -> Option<Duration> {
     let node = state.node(task.node_id?)?;
     let waits = is_live(task) && task.status.awaits_port && !task.status.ready && !node.is_down();
     waits.then(|| now.age(task.meta.updated_at))
 }
 
-/// Says that the task has not opened its port in time, and what to do. `None` if that is not so.
+/// If the task has not opened its port in time, returns a message that says so and suggests a fix.
 pub fn missed_port(state: &State, service: &Service, task: &Task, now: Moment) -> Option<String> {
     let deadline = deadline(&service.spec)?;
     let why = task.status.err.trim_start_matches(TaskStatus::UNREADY_BECAUSE);

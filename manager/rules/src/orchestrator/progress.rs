@@ -19,28 +19,29 @@ use shoal_model::{Availability, Service, ServiceMode, Task, TaskState, Timestamp
 use shoal_store::{State, check_fit, holds_node};
 use std::collections::BTreeSet;
 
-/// Failed tasks in one place after which an update that tolerates failures moves on.
+/// How many tasks may fail in one slot before an update that tolerates failures moves on.
 pub const ATTEMPTS_PER_SLOT: usize = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     /// The old task has no successor yet.
     Outdated,
-    /// The successor is getting a node and its image.
+    /// The successor is being assigned to a node and pulling its image.
     Preparing,
     /// The successor could start.
     Prepared,
-    /// The successor fits only where the old task is.
+    /// The successor fits only if the old task frees its capacity.
     Cramped,
     /// The successor fits nowhere, and stopping the old task would not help.
     Blocked,
-    /// The old task is stopping, or the new one is starting or has not proved itself.
+    /// The old task is stopping, or the new task is starting or has not yet proved healthy.
     Moving,
     /// The new task has passed its health check beside the old one.
     Overlapping,
     /// The old task was stopped, and the new one has found no node.
     Displaced,
-    /// The place has no node, or its node is down. The update is not the cause and does not wait.
+    /// The slot has no node, or its node is down. The update did not cause that, and does not wait
+    /// for the slot.
     Absent,
     /// The new version keeps failing here.
     Failed,
@@ -50,7 +51,7 @@ pub(super) enum Stage {
 /// Stages that count against the parallelism.
 pub(super) const IN_FLIGHT: [Stage; 3] = [Stage::Moving, Stage::Overlapping, Stage::Displaced];
 
-/// The state of one place during an update.
+/// The state of one slot during an update.
 pub(super) struct Step<'a> {
     pub(super) place: ReplicaKey,
     pub(super) tasks: Slot<'a>,
@@ -68,7 +69,7 @@ pub(super) struct Progress<'a> {
     service: &'a Service,
     pub(super) proofs: Proofs<'a>,
     started_at: Timestamp,
-    /// The places in the order of replacement: those with the least to lose come first.
+    /// The slots in replacement order: those with the least to lose come first.
     pub(super) steps: Vec<Step<'a>>,
 }
 
@@ -103,9 +104,10 @@ impl<'a> Progress<'a> {
         self.steps.iter().filter(|step| stages.contains(&step.stage))
     }
 
-    /// A crash of the slot's new task that its node has repaired. It is a failure if the task was
-    /// made during a pause, and has yet to serve for its monitor window. After that window it is
-    /// one only if the service rolls back by default, and only while it can still go back.
+    /// Returns a crash of the slot's new task after which the node restarted it, if that crash
+    /// counts as a failure. It counts if the task was created during a pause and has not yet served
+    /// for its monitor window. After that window it counts only if the service rolls back by
+    /// default, and only while a rollback is still possible.
     pub(super) fn repaired_crash(&self, step: &Step<'a>) -> Option<&'a ExitRecord> {
         let (status, new) = self.service.update_status.as_ref().zip(step.new)?;
         let is_unproven = new.proof_times.is_some() && new.status.proof < Proof::Window;
@@ -138,7 +140,7 @@ impl<'a> Progress<'a> {
         drained.any(|(_, slot)| slot.live().any(|task| !task.of_job && is_outdated(task)))
     }
 
-    /// How many places have had their turn in this update, or have it now.
+    /// Returns how many slots this update has replaced or is replacing.
     pub(super) fn begun(&self) -> usize {
         let has_begun = |step: &&Step<'_>| match step.stage {
             Stage::Moving | Stage::Overlapping | Stage::Displaced | Stage::Failed => true,
@@ -153,7 +155,8 @@ impl<'a> Progress<'a> {
         self.steps.iter().filter(has_begun).count()
     }
 
-    /// How many waiting successors were made together with one that the updater has let take over.
+    /// Returns how many successors are still waiting although another successor of their batch has
+    /// been allowed to take over.
     pub(super) fn late(&self) -> usize {
         let is_accident = |task: &Task| {
             self.awaits_lost_node(task)
@@ -168,9 +171,10 @@ impl<'a> Progress<'a> {
         waiting.filter_map(made_at).filter(|at| batches.contains(at)).count()
     }
 
-    /// The place of the last good task, as long as that task must stay: no new task has outlived
-    /// its window, and another place still can do so or has failed to. Parallelism 0 asks to
-    /// replace all tasks at once.
+    /// Returns the slot of the last good old task, as long as that task must keep running. That is
+    /// the case while no new task has outlasted its monitor window, and another slot can still try
+    /// the new version or has failed with it. Returns `None` for parallelism 0, which replaces all
+    /// tasks at once.
     pub(super) fn last_good(&self) -> Option<ReplicaKey> {
         if self.service.rollout().parallelism == 0 || self.is_version_proven() {
             return None;
@@ -200,8 +204,8 @@ impl<'a> Progress<'a> {
 
     /// How many slots count against the parallelism.
     ///
-    /// Until the version has proved itself, that includes a slot which has lost its node after the
-    /// update had stopped its old task. The new version may even be the cause.
+    /// Until the new version is known to work, this includes a slot that lost its node after the
+    /// update stopped its old task. The new version may even have caused the node's failure.
     pub(super) fn in_flight(&self) -> usize {
         let lost = self.at(&[Stage::Absent]).filter(|step| self.is_lost_trial(step)).count();
         self.at(&IN_FLIGHT).count() + if lost == 0 || self.is_version_proven() { 0 } else { lost }
@@ -224,9 +228,9 @@ impl<'a> Progress<'a> {
         task.monitor_ns.is_some() && self.proofs.of(task) < Proof::Window
     }
 
-    /// Whether the slot will get a task on another node once the wait for its node is over. A
+    /// Whether the slot will get a task on another node once its node's timeout expires. A
     /// service's own node timeout can be long, so it counts only for a slot that an update has
-    /// taken.
+    /// begun to replace.
     fn awaits_failover(&self, step: &Step<'_>) -> bool {
         let spec = &self.service.spec;
         let can_move = |task: &Task| {
@@ -322,8 +326,8 @@ impl<'a> Progress<'a> {
             && step.old.iter().all(|old| holds_node(old) && self.awaits_lost_node(old))
     }
 
-    /// Refusals can be stale and do not say whose capacity is missing, so this checks the store
-    /// itself.
+    /// The scheduler's refusals can be stale and don't say which task uses the missing capacity, so
+    /// this checks the store directly.
     fn stage_without_node(&self, new: &Task, old: &Task) -> Stage {
         let in_mesh = |id| self.state.node(id).is_some_and(|node| node.mesh.is_some());
         let tie = tie_of(self.state, new);

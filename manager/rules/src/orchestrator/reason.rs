@@ -1,5 +1,5 @@
-//! Why a task must leave its node. Nodes, volumes, groups and the rebalancer only give a reason,
-//! and [`slot`](super::slot) decides when the task stops.
+//! Why a task must leave its node. The rules for nodes, volumes, groups and rebalancing only supply
+//! a reason; [`slot`](super::slot) decides when the task stops.
 
 use super::inputs::{Inputs, NodePresence, is_live};
 use super::restart::rescheduled_after;
@@ -13,14 +13,14 @@ use shoal_model::{Availability, ServiceMode, Task, TaskState};
 use shoal_store::{State, holds_node};
 use std::time::Duration;
 
-/// Why a live task needs a replacement of its own version.
+/// Why a live task must be replaced by a task of the same version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reason {
-    /// The leader waits no longer for its node.
+    /// The task's node is down, and the leader has stopped waiting for it.
     NodeLost,
-    /// It must stop now: an operation has closed its volume, or the time of an eviction is up.
+    /// The task must stop now: an operation has closed its volume, or its eviction has timed out.
     Forced,
-    /// It does not work on its node, and has no data there: it keeps crashing, or can't be killed.
+    /// The task keeps crashing or can't be killed, and has no data on its node.
     Faulty,
     /// Its node is drained, or no longer satisfies its constraints. It is stopped after this time,
     /// even if no replacement serves.
@@ -37,7 +37,7 @@ impl Reason {
         matches!(self, Self::Evicted(_) | Self::Colocation | Self::Rebalance)
     }
 
-    /// The reason of a live task of the service, if it has one.
+    /// Returns why a live task of the service must be replaced, if it must.
     pub(super) fn of(inputs: &Inputs<'_>, task: &Task) -> Option<Self> {
         if !holds_node(task) {
             return None;
@@ -65,7 +65,8 @@ impl Reason {
     }
 }
 
-/// [`Reason::Forced`] or [`Reason::Evicted`] for a task that its node or its volume must be rid of.
+/// Returns [`Reason::Forced`] or [`Reason::Evicted`] for a task that must leave its node or release
+/// its volume.
 ///
 /// A task that can't be started again gets all the time that it needs, unless the drain has the
 /// timeout 0.
@@ -107,9 +108,10 @@ fn is_lost(inputs: &Inputs<'_>, task: &Task) -> bool {
         || presence(inputs, task) == NodePresence::Lost
 }
 
-/// Tasks of a global service wait for their node, because there is nowhere else to go. But a fenced
-/// one is given up once it is dead, which resets its clients, if a new one can follow when the node
-/// is back. A paused node would get none, and a job may have finished.
+/// Tasks of a global service wait for their node, because they can't run elsewhere. The exception
+/// is a fenced task: it is given up once it is certainly dead, which resets its clients'
+/// connections. That requires that a new task can follow when the node returns. A paused node would
+/// get no new task, and a job may have finished.
 pub(super) fn presence(inputs: &Inputs<'_>, task: &Task) -> NodePresence {
     let node = task.node_id.and_then(|id| inputs.state.node(id));
     let is_replaceable = task.on_partition == OnPartition::Stop

@@ -58,8 +58,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, replicas: u64) -> Pass {
     pass
 }
 
-/// The slots that a replica group has too many. Its members know each other by their numbers, so
-/// the highest go, even if a lower one does not serve.
+/// Returns the surplus slots of a replica group. Members identify each other by slot number, so the
+/// highest slots are removed, even if a lower one is not serving.
 fn highest_slots(
     inputs: &Inputs<'_>,
     taken: &BTreeMap<u64, &Slot<'_>>,
@@ -85,12 +85,14 @@ fn highest_slots(
     }
 }
 
-/// Takes `surplus` slots away: first those that are not serving, then those in which a start-first
-/// update is still trying its version, then from the nodes with most of them, then the highest.
+/// Removes `surplus` slots, in this order of preference: slots that are not serving, slots in which
+/// a start-first update is still trying the new version, slots on the nodes that have the most, and
+/// the highest numbers.
 fn shrink(inputs: &Inputs<'_>, taken: &BTreeMap<u64, &Slot<'_>>, surplus: u64, pass: &mut Pass) {
     let mut per_node: BTreeMap<Option<NodeId>, u64> = BTreeMap::new();
     let mut candidates = Vec::with_capacity(taken.len());
-    // Under stop-first, the update would empty the slot that stays.
+    // Prefer to remove unproven new tasks only with start-first. With stop-first, the update would
+    // then empty the slot that remains.
     let is_trusted = |task: &Task| {
         !(keeps_versions(inputs.service) && inputs.service.starts_first())
             || inputs.generation(task) != u64::MAX
@@ -128,8 +130,8 @@ struct VacantSlots<'a> {
     closing: BTreeSet<u64>,
 }
 
-/// Fills `missing` slots: those that lost their task first, for their volumes; then the lowest free
-/// numbers.
+/// Fills `missing` slots. Slots that lost their task come first, so that their volumes are reused;
+/// then the lowest free numbers.
 fn fill(
     inputs: &Inputs<'_>,
     taken: &BTreeMap<u64, &Slot<'_>>,
@@ -149,7 +151,7 @@ fn fill(
     });
     let missing = usize::try_from(missing).unwrap_or(usize::MAX);
     for (slot, start) in vacant.into_iter().chain(free).take(missing) {
-        // A slot whose old task still stops is waited for; no other slot takes its place.
+        // If a slot's old task is still stopping, wait for it instead of filling another slot.
         if let Start::With(vacancy) = start {
             pass.actions.extend(factory.fill(ReplicaKey::Slot(slot), vacancy));
         }

@@ -1,9 +1,9 @@
 //! Whether a task that has ended gets a successor, and when.
 //!
-//! A crashed container is restarted by its own node. A task reports an end only when that has
-//! failed: its node has used up the allowed restarts, or could never start it. This module decides
-//! whether another task, perhaps on another node, is worth trying. It also decides when a task that
-//! its node restarts in vain is tried on another one.
+//! A crashed container is restarted by its own node. A task is reported as ended only when that
+//! fails: the node has used up the allowed restarts, or could never start the container. This
+//! module decides whether another task, perhaps on another node, is worth trying. It also decides
+//! when a task in a crash loop is moved to another node.
 
 use super::inputs::{Inputs, is_wanted};
 use crate::data::colocation::tie_of;
@@ -13,14 +13,14 @@ use shoal_model::{Task, TaskState, Timestamp};
 use shoal_store::{State, check_fit};
 use std::time::Duration;
 
-/// First wait before a place that keeps failing is tried again; it doubles each time.
+/// The initial delay before a failing slot is retried. It doubles with each failure.
 const BACK_OFF_FIRST: Duration = Duration::from_secs(1);
 
-/// The longest wait before a place that keeps failing is tried again.
+/// The maximum delay before a failing slot is retried.
 const BACK_OFF_MAX: Duration = Duration::from_secs(60);
 
-/// The least age of a task that is rescheduled because it keeps crashing. It is four times as much
-/// for each earlier task of the slot that was rescheduled, because the node may not be the cause.
+/// The minimum age at which a task that keeps crashing is rescheduled. It is multiplied by four for
+/// each earlier task in the slot that was rescheduled, because the node may not be the cause.
 const RESCHEDULE_FIRST: Duration = Duration::from_secs(15);
 const RESCHEDULE_MAX: Duration = Duration::from_secs(3_600);
 
@@ -36,8 +36,8 @@ pub(crate) enum RestartDecision {
     Replace(Option<Timestamp>),
 }
 
-/// Decides about `task`, which ended without being asked to. `place` holds the tasks of its place,
-/// oldest first.
+/// Decides whether to replace `task`, which ended without being told to stop. `place` contains the
+/// tasks of its slot, oldest first.
 pub(crate) fn evaluate(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> RestartDecision {
     let policy = &task.spec.restart;
     let again = match (task.status.state, policy.condition) {
@@ -45,7 +45,7 @@ pub(crate) fn evaluate(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> Res
         // The task is not at fault, because its node is gone.
         (TaskState::Orphaned, _) => return RestartDecision::Replace(None),
         (_, RestartCondition::None) => false,
-        // Its service has become a job only after the task had got its policy.
+        // The task got this restart policy before its service became a job.
         (TaskState::Complete, RestartCondition::Any) if task.of_job => false,
         (TaskState::Complete | TaskState::Shutdown, RestartCondition::OnFailure) => false,
         (_, RestartCondition::OnFailure | RestartCondition::Any) => true,
@@ -65,8 +65,9 @@ pub(crate) fn retry_at(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> Opt
 
 /// The time until a task in a crash loop is replaced by one on another node. `None` if it stays.
 ///
-/// During an update or a deployment the new version or a missing dependency is the likely cause. A
-/// task with a limit on restarts ends when that is reached.
+/// A task stays on its node during an update or a deployment, when the likely cause is the new
+/// version or a missing dependency. A task with a restart limit stays too, and ends when it reaches
+/// the limit.
 pub(super) fn rescheduled_after(inputs: &Inputs<'_>, task: &Task) -> Option<Duration> {
     let Inputs { state, service, now, .. } = *inputs;
     let exits = Some(&task.status.exits).filter(|_| task.status.only_crashes())?;
@@ -98,8 +99,8 @@ fn has_other_node(state: &State, task: &Task) -> bool {
     })
 }
 
-/// The explicit number of attempts within the window is used up, counting local repairs and
-/// replacements.
+/// Whether the configured number of attempts within the window is used up. Both restarts by the
+/// node and replacements count.
 fn is_spent(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> bool {
     let policy = &task.spec.restart;
     let Some(max_attempts) = policy.attempts_max() else {
@@ -114,8 +115,9 @@ fn is_spent(inputs: &Inputs<'_>, place: &[&Task], task: &Task) -> bool {
     attempts >= max_attempts
 }
 
-/// Doubles with each task of the place and version that ended badly in a row; a first failure is
-/// retried at once, a first rejection after a moment, since nothing will have changed.
+/// Returns the retry delay, which doubles with each consecutive failed task of the same slot and
+/// version. A first failure is retried immediately. A first rejection is retried after a short
+/// delay, because an immediate retry would meet the same conditions.
 fn back_off(place: &[&Task], task: &Task) -> Duration {
     if !ended_badly(task) {
         return Duration::ZERO;

@@ -1,8 +1,8 @@
 //! What an automatic rollback does not revert: the access control of routes, and secrets that were
 //! replaced earlier.
 //!
-//! Nobody reviews such a rollback, so it must never open what is closed, or revive a password that
-//! may have leaked.
+//! Nobody reviews an automatic rollback, so it must never expose a protected route, or restore a
+//! password that may have leaked.
 
 use crate::variables::keeping::{self, Evidence};
 use shoal_model::route::traefik::label_key;
@@ -17,18 +17,20 @@ use shoal_store::State;
 pub fn fallback(state: &State, service: &Service) -> Option<ServiceSpec> {
     let number = service.history.last_completed().map_or(0, |version| version.number);
     let old = service.fallback_spec()?;
-    // If nothing but secrets has changed, they are the fault, whoever else has them.
+    // If only secrets have changed, they caused the failure. They are then reverted, even if other
+    // services use them.
     let mut with_new_secrets = old.task.clone();
     with_new_secrets.container.secrets.clone_from(&service.spec.task.container.secrets);
     let may_keep_new = with_new_secrets != service.spec.task;
     let keeps = |secret: &SecretRef| may_keep_new && is_in_force(state, service, secret);
     let old = restored(state, service, old, number, &keeps);
-    // If nothing but variables has changed, they are the fault, so their new values are not kept.
+    // If only variables have changed, they caused the failure, so their new values are not kept.
     let kept = with_values_in_force(state, service, old.clone());
     Some(if kept.task == service.spec.task { old } else { kept })
 }
 
-/// The spec `old`, which was version `number` of a service that goes back with its stack.
+/// Returns the spec to restore when a service is rolled back with its stack. `old` was version
+/// `number` of the service.
 pub(crate) fn target(
     state: &State,
     service: &Service,
@@ -39,8 +41,8 @@ pub(crate) fn target(
     with_values_in_force(state, service, old)
 }
 
-/// Keeps the stored variables that count now, for the reasons for which
-/// [a secret does](is_in_force).
+/// Keeps the values of stored variables that are now in effect. A value counts as in effect for the
+/// same reasons that [a secret does](is_in_force).
 fn with_values_in_force(state: &State, service: &Service, old: ServiceSpec) -> ServiceSpec {
     if service.canary().is_some() {
         return old;
@@ -58,7 +60,7 @@ fn with_values_in_force(state: &State, service: &Service, old: ServiceSpec) -> S
     keeping::with_values_in_force(state, service, old, &outcome)
 }
 
-/// The name of a secret of which the service has older data than the newest.
+/// Returns the name of a secret whose newest revision the service doesn't use.
 pub fn outdated_secret<'a>(state: &State, service: &'a Service) -> Option<&'a str> {
     let is_outdated = |used: &&SecretRef| {
         let secret = state.secret(used.id).filter(|_| used.kind == SecretKind::Secret);
@@ -69,8 +71,8 @@ pub fn outdated_secret<'a>(state: &State, service: &'a Service) -> Option<&'a st
     used.filter(|_| service.spec.job.is_none()).map(|used| used.name.as_str())
 }
 
-/// The spec `old` as an automatic rollback may restore it. `keeps` says which secrets of the failed
-/// update stay.
+/// Returns the spec `old`, adjusted for an automatic rollback. `keeps` selects the failed update's
+/// secrets that are not reverted.
 fn restored(
     state: &State,
     service: &Service,
@@ -78,11 +80,13 @@ fn restored(
     number: u64,
     keeps: &dyn Fn(&SecretRef) -> bool,
 ) -> ServiceSpec {
-    // The tasks beside a canary have never stopped, and nothing may replace them.
+    // The stable tasks kept running beside the canary, so the restored spec must not cause them to
+    // be replaced.
     if service.canary().is_none() {
         let before = spec_before_update(service, number);
         for used in &mut old.task.container.secrets {
-            // If a database still has the old secret, the new one is that of another database.
+            // If a database still uses the old secret, the new secret belongs to a different
+            // database.
             let is_successor =
                 |today: &SecretRef| today.id == used.id || !is_used_with_data(state, used);
             let kept = counterpart(&service.spec, used)
@@ -101,11 +105,12 @@ fn is_used_with_data(state: &State, used: &SecretRef) -> bool {
     state.secret_users(used.id).any(|user| user.spec.task.writes_data())
 }
 
-/// Whether other services show that the data of `today` is what counts now, so that the old data
-/// would open nothing.
+/// Whether other services show that the value of `today` is now in effect, so that the old value
+/// would no longer grant access.
 ///
-/// A job that has completed with it proves that. A service with data that has it suggests it,
-/// because that one never goes back, unless a job or an update has failed with it.
+/// A job that completed with the value proves this. A stateful service that uses the value suggests
+/// it, because such a service is never rolled back. That hint is ignored if a job or an update has
+/// failed with the value.
 fn is_in_force(state: &State, service: &Service, today: &SecretRef) -> bool {
     let has_it = |spec: &ServiceSpec| spec.task.revision_of(today.id) >= Some(today.revision);
     let mut is_suggested = false;
@@ -128,8 +133,8 @@ fn is_in_force(state: &State, service: &Service, today: &SecretRef) -> bool {
     is_suggested && !is_refuted
 }
 
-/// A warning for each secret of which a service with this spec lacks the newest data,
-/// [with reason](lacks_doubtful_data).
+/// Returns a warning for each secret whose newest revision is suspect, and so is withheld
+/// [with reason](lacks_doubtful_data) from a service with this spec.
 pub(crate) fn withheld_data_warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     // A job chooses its secrets' data anew for each run, so it gets no warning.
     let secrets = spec.task.container.secrets.iter().filter(|_| spec.job.is_none());
@@ -144,16 +149,16 @@ pub(crate) fn withheld_data_warnings(state: &State, spec: &ServiceSpec) -> Vec<S
     secrets.filter(|used| lacks_doubtful_data(state, used)).map(warning).collect()
 }
 
-/// The revision that the next run of a job gets of a secret: the newest, unless that is
+/// Returns the secret revision for a job's next run: the newest, unless it is
 /// [doubtful](lacks_doubtful_data).
 pub(crate) fn revision_for_run(state: &State, used: &SecretRef) -> u64 {
     let secret = state.secret(used.id).filter(|_| !lacks_doubtful_data(state, used));
     secret.map_or(used.revision, |secret| secret.newest.number)
 }
 
-/// Whether the secret or config has newer data than `used`, with which a one-off job has failed or
-/// from which a service was rolled back, and with which no job has completed. That data may be a
-/// typo, so only a change that brings it may hand it out.
+/// Whether the secret or config has a revision newer than `used` that is suspect: a one-off job has
+/// failed with it or a service was rolled back from it, and no job has completed with it. That
+/// revision may contain a typo, so only a change that includes it may deploy it.
 pub(crate) fn lacks_doubtful_data(state: &State, used: &SecretRef) -> bool {
     let id = used.id;
     let Some(newest) = state.secret(id).map(|secret| secret.newest.number) else { return false };
@@ -168,7 +173,7 @@ pub(crate) fn lacks_doubtful_data(state: &State, used: &SecretRef) -> bool {
     let ends: Vec<_> = jobs.flat_map(|job| states_of_run(state, job)).collect();
     let has_gone_back = |user: &Service| {
         let has_failed_with_it = |version: &SpecVersion| {
-            // The failed update of a service with data pauses, and a person takes it back.
+            // A stateful service's failed update pauses, and a user rolls it back manually.
             matches!(version.rollout, Rollout::Failed | Rollout::Paused)
                 && version.spec.task.revision_of(id) == Some(newest)
         };
@@ -196,8 +201,8 @@ fn spec_before_update(service: &Service, number: u64) -> Option<&ServiceSpec> {
     specs.rfind(|spec| spec.task != service.spec.task)
 }
 
-/// The secret that `spec` has in the place of `used`. A config has none, because it belongs to its
-/// version.
+/// Returns the secret in `spec` that corresponds to `used`. `None` for a config, because a config
+/// belongs to its service version.
 pub(crate) fn counterpart<'a>(spec: &'a ServiceSpec, used: &SecretRef) -> Option<&'a SecretRef> {
     let secrets =
         spec.task.container.secrets.iter().filter(|other| other.kind == SecretKind::Secret);
@@ -208,23 +213,24 @@ pub(crate) fn counterpart<'a>(spec: &'a ServiceSpec, used: &SecretRef) -> Option
     in_same_place.or_else(|| candidates.find(|other| other.name == used.name))
 }
 
-/// Gives `used` the data of `replacement`. Its place and its owner stay, because the old program
-/// expects them.
+/// Points `used` at the data of `replacement`. Its target and owner don't change, because the old
+/// program expects them.
 pub(crate) fn adopt(used: &mut SecretRef, replacement: &SecretRef) {
     used.id = replacement.id;
     used.name.clone_from(&replacement.name);
     used.revision = replacement.revision;
 }
 
-/// The revision of `used`, or the next one that the store still lets the service have.
+/// Returns the revision of `used`, or else the next higher revision that is still available to the
+/// service.
 fn available_revision(state: &State, service: &Service, used: &SecretRef) -> u64 {
     let kept = service.specs().filter_map(|spec| spec.task.revision_of(used.id));
     let newest = state.secret(used.id).map(|secret| secret.newest.number);
     kept.chain(newest).filter(|revision| *revision >= used.revision).min().unwrap_or(used.revision)
 }
 
-/// The spec `old`, changed so that every request still meets the guards that the service's routes
-/// have today.
+/// Returns the spec `old`, changed so that every request is still subject to the current access
+/// control of the service's routes.
 pub(crate) fn with_guards(state: &State, service: &Service, mut old: ServiceSpec) -> ServiceSpec {
     let present = &service.spec.routes;
     let is_dropped = |route: &&RouteSpec| old.routes.iter().all(|other| other.key != route.key);
@@ -255,7 +261,8 @@ fn is_guarded(route: &RouteSpec) -> bool {
         || !options.users.is_empty()
 }
 
-/// A guarded route that `old` lacks stays if a wider route would get its requests otherwise.
+/// Keeps a route with access control that `old` lacks, if a wider route would otherwise receive its
+/// requests.
 fn still_needed(
     state: &State,
     service: &Service,
@@ -291,7 +298,8 @@ fn covers(wide: &RouteKey, narrow: &RouteKey) -> bool {
             || below.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
 }
 
-/// Gives `route` each guard of `today`. A guard that only `route` has stays too.
+/// Copies each access control setting of `today` to `route`. Settings that only `route` has are
+/// kept.
 fn keep_guards(route: &mut RouteSpec, today: &RouteSpec) {
     let options = &mut route.options;
     if today.basic_auth.is_some() || !today.options.users.is_empty() {
@@ -301,8 +309,7 @@ fn keep_guards(route: &mut RouteSpec, today: &RouteSpec) {
     if !today.options.allow.is_empty() {
         options.allow.clone_from(&today.options.allow);
     }
-    // The server that is asked may go back too, so the old version's address of it is the better
-    // one.
+    // The forward auth server may be rolled back too, so prefer the address from the old version.
     if options.forward_auth.is_none() {
         options.forward_auth.clone_from(&today.options.forward_auth);
     }
@@ -311,8 +318,8 @@ fn keep_guards(route: &mut RouteSpec, today: &RouteSpec) {
     }
 }
 
-/// Whether a route of Traefik's labels, of any service, would lose or change a guard if the service
-/// got `old`.
+/// Whether any service's route from Traefik labels would lose or change its access control if this
+/// service got the spec `old`.
 fn loses_label_guard(state: &State, service: &Service, old: &ServiceSpec) -> bool {
     let Some(settings) = state.traefik_settings().filter(|_| service.spec.has_traefik_labels())
     else {
@@ -331,8 +338,8 @@ fn loses_label_guard(state: &State, service: &Service, old: &ServiceSpec) -> boo
     })
 }
 
-/// Replaces the labels for Traefik with today's. Routers and middlewares refer to each other, so
-/// they stay together. Only the ports are those of the old version.
+/// Replaces the Traefik labels with the current ones, except for the ports, which come from the old
+/// version. Routers and middlewares refer to each other, so they must be kept together.
 fn keep_traefik_labels(labels: &mut Labels, today: &Labels) {
     let is_port = |name: &str| name.to_ascii_lowercase().ends_with(".loadbalancer.server.port");
     labels

@@ -1,5 +1,5 @@
-//! The tasks of one slot, and the questions that the planner asks about them. A node of a global
-//! service counts as a slot.
+//! The tasks of one slot, and the planner's queries about them. A node of a global service counts
+//! as a slot.
 
 use super::inputs::{Inputs, NodePresence, ReplicaKey, is_live, is_serving, is_wanted};
 use super::restart::ended_badly;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A task that keeps crashing does so at least once in this time, whatever its restart delay.
+/// A task in a crash loop crashes at least once within this time, whatever its restart delay.
 pub(super) const CRASH_RECENT: Duration = Duration::from_secs(120);
 
 /// The tasks of one slot, oldest first.
@@ -26,12 +26,12 @@ pub(crate) struct Slot<'a> {
     pub(crate) tasks: Vec<&'a Task>,
 }
 
-/// The terms for the next task of a slot.
+/// The constraints on a slot's next task.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Vacancy<'a> {
     /// The task must not start before this time.
     pub(crate) not_before: Option<Timestamp>,
-    /// The outdated task whose version it gets. `None`: it gets the current one.
+    /// The outdated task whose version the next task gets. `None`: it gets the current version.
     pub(crate) version_of: Option<&'a Task>,
 }
 
@@ -64,8 +64,8 @@ pub(crate) fn slots<'a>(
     slots
 }
 
-/// Orders the live tasks of a slot by how far each has come, and equal ones by age. The best task
-/// is the greatest.
+/// A sort key for the live tasks of a slot: by progress, and then by age. The best task has the
+/// greatest key.
 pub(super) fn standing(task: &Task) -> impl Ord + use<> {
     (is_serving(task), task.status.state, task.meta.created_at, task.id)
 }
@@ -111,8 +111,8 @@ impl<'a> Slot<'a> {
             })
     }
 
-    /// Whether a task that is not to be relied on may still be running, so that a new one would be
-    /// a duplicate.
+    /// Whether an unwanted or unreliable task may still be running, so that a new task would be a
+    /// duplicate.
     pub(super) fn is_blocked(&self, inputs: &Inputs<'_>, pass: &mut Pass) -> bool {
         let mut is_blocked = self.all().any(|task| task.unexpired_fence().is_some());
         for task in self.all().filter(|task| holds_node(task) && !is_abandoned(inputs.state, task))
@@ -145,7 +145,8 @@ impl<'a> Slot<'a> {
         (!has_failed && !is_current(state, service, holder)).then_some(holder)
     }
 
-    /// Whether the task has been the slot's own, and not only a successor on trial.
+    /// Whether the task has ever taken over the slot, as opposed to being only an unproven
+    /// successor.
     fn has_held(&self, inputs: &Inputs<'_>, task: &Task) -> bool {
         // An older task that reports no proof may belong to a completed update.
         let is_trial = task.monitor_ns.is_some()
@@ -156,7 +157,8 @@ impl<'a> Slot<'a> {
                 || (!self.starts_first(inputs.service) && self.may_have_started(task)))
     }
 
-    /// Whether the task's version must not come back. One that writes data may have changed that.
+    /// Whether the task's version must not be started again. A version that writes data is never
+    /// withdrawn, because it may have changed the data.
     fn is_withdrawn(&self, inputs: &Inputs<'_>, task: &Task) -> bool {
         let is_of_update =
             |it: &Task| it.spec_version == task.spec_version && it.monitor_ns.is_some();
@@ -165,8 +167,8 @@ impl<'a> Slot<'a> {
             && is_withdrawn(inputs.state, inputs.service, task, self.all().any(is_of_update))
     }
 
-    /// A new version may have changed its data, so when that is uncertain, the old one must not
-    /// follow it.
+    /// Whether the task may have started. A new version may have changed the data, so in case of
+    /// doubt the old version must not run after it.
     fn may_have_started(&self, task: &Task) -> bool {
         let status = &task.status;
         let is_unreported = holds_node(task) || status.state == TaskState::Orphaned;
@@ -179,7 +181,7 @@ impl<'a> Slot<'a> {
                 && earlier.next().is_none_or(|old| old.status.state == TaskState::Shutdown))
     }
 
-    /// Whether the task takes the place of an earlier one of its version that has run.
+    /// Whether the task replaces an earlier task of the same version that has run.
     pub(super) fn is_restored(&self, task: &Task) -> bool {
         self.all().any(|other| {
             (other.spec_version == task.spec_version && other.id != task.id)
@@ -190,8 +192,8 @@ impl<'a> Slot<'a> {
         })
     }
 
-    /// Set if planned work has stopped the slot's task, and its successor is still on its way. A
-    /// successor without a reachable node is not waited for.
+    /// Returns `Some` if an update or a move has stopped the slot's task, and its successor has not
+    /// taken over yet. A successor without a reachable node is not waited for.
     pub(super) fn gap(&self, proofs: Proofs<'_>) -> Option<Gap> {
         if self.live().any(|task| proofs.has_passed(task)) {
             return None;
@@ -218,13 +220,14 @@ impl<'a> Slot<'a> {
         }
         let is_earlier = |old: &&Task| old.meta.created_at <= new.meta.created_at;
         let last = stopped().rfind(is_earlier)?;
-        // A rollback keeps tasks with an earlier number than that of their successors.
+        // A rollback keeps tasks whose version number is lower than their successors'.
         let version = |task| generation(proofs.state, proofs.service, task);
         let is_kept = |old: &Task| old.id == last.id && version(last) == version(new);
         let is_moved = |old: &Task| {
             (old.spec_version == new.spec_version || is_kept(old)) && !is_unproven_trial(old)
         };
-        // A successor that fails holds up the rest of its own drain, unless the slot failed before.
+        // A failing successor blocks the rest of the drain that created it, unless the slot was
+        // already failing before.
         let is_written_off = |old: &Task| {
             let node = old.node_id.and_then(|id| proofs.state.node(id));
             is_moved(old)
@@ -238,7 +241,7 @@ impl<'a> Slot<'a> {
         Some(if stopped().filter(is_earlier).any(is_moved) { Gap::Move } else { Gap::Update })
     }
 
-    /// Whether a task is on its way to serving here, and nothing is known against it.
+    /// Whether a task in this slot is starting up and has shown no sign of failure.
     pub(super) fn is_starting(&self, inputs: &Inputs<'_>) -> bool {
         let is_paused = keeps_versions(inputs.service) && !is_updating(inputs.service);
         self.live().any(|task| {

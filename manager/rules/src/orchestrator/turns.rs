@@ -1,7 +1,7 @@
 //! Chooses the slots in which a planned replacement may proceed, within the update parallelism.
 //!
-//! A drain, a changed label and a move share that parallelism with a running update. The update's
-//! delay does not apply to them, and a paused update does not hold them up.
+//! Replacements caused by a drain, a label change or a move share that parallelism with a running
+//! update. The update's delay does not apply to them, and a paused update does not block them.
 
 use super::budget;
 use super::desired::{start, stop, stop_unless_changed};
@@ -14,7 +14,7 @@ use crate::task::in_rotation;
 use shoal_model::spec::UpdateOrder;
 use shoal_model::{Task, TaskState};
 
-/// The number of slots that may have their turn at the same time.
+/// Returns how many slots may be replaced at the same time.
 pub(super) fn parallelism(inputs: &Inputs<'_>) -> usize {
     match inputs.service.rollout().parallelism {
         0 => usize::MAX,
@@ -22,7 +22,7 @@ pub(super) fn parallelism(inputs: &Inputs<'_>) -> usize {
     }
 }
 
-/// A task that has a planned reason to leave, and its successor.
+/// A task that is due for a planned replacement, and its successor.
 struct Replacement<'a, 's> {
     slot: &'s Slot<'a>,
     old: &'a Task,
@@ -30,7 +30,8 @@ struct Replacement<'a, 's> {
     starts_first: bool,
 }
 
-/// Gives their turn to slots whose successors are prepared. The slots must be settled.
+/// Lets the replacement proceed in slots whose successors are prepared. The slots must already be
+/// settled.
 pub(super) fn plan<'a: 's, 's>(
     inputs: &Inputs<'a>,
     slots: impl Iterator<Item = &'s Slot<'a>> + Clone,
@@ -62,18 +63,19 @@ pub(super) fn plan<'a: 's, 's>(
     let mut in_flight = started.len();
     for it in prepared {
         if (!it.starts_first || !is_serving(it.old)) && budget::holds(inputs, it.old, pass) {
-            // Its replica group lacks another member.
+            // Another member of the task's replica group is unavailable.
         } else if !is_serving(it.old) || (!it.starts_first && is_empty(it.slot)) {
-            // The slot has nothing to lose.
+            // Stopping the old task causes no further downtime.
             pass.actions.push(stop_unless_changed(it.old));
         } else if it.starts_first && in_flight < parallelism(inputs) {
             in_flight += 1;
             pass.actions.push(start(it.new));
         } else if !it.starts_first && is_unproven_trial(it.old) {
-            // Until the task has proved itself, its slot's gap would count as the update's, which
-            // holds nothing up during a pause.
+            // Wait until the task has proved healthy. Until then, the gap in its slot would be
+            // attributed to the update, and such a gap blocks nothing while the update is paused.
         } else if !it.starts_first && in_flight + empty < parallelism(inputs) {
-            // The last slot that serves waits for one that is starting, as after a failover.
+            // The last serving slot waits while another slot is starting, for example after a
+            // failover.
             let is_last = serves(it.slot) && serving == 1 && starting > 0;
             if (!is_last || parallelism(inputs) == usize::MAX) && !it.slot.is_blocked(inputs, pass)
             {
@@ -91,7 +93,8 @@ fn replacement<'a, 's>(inputs: &Inputs<'a>, slot: &'s Slot<'a>) -> Option<Replac
     let (old, reason) = slot.live().find_map(planned)?;
     let staying = slot.live().filter(|task| Reason::of(inputs, task).is_none());
     let new = staying.min_by_key(|task| inputs.generation(task) != inputs.generation(old))?;
-    // Nobody would ask for a rebalance that costs an outage, unless overlapping tasks are worse.
+    // A rebalance should cause no downtime, so it starts the new task first, unless the user has
+    // explicitly chosen stop-first.
     let may_overlap = reason == Reason::Rebalance
         && inputs.service.update_config().stated_order() != Some(UpdateOrder::StopFirst);
     let starts_first = may_overlap || slot.starts_first(inputs.service);

@@ -36,13 +36,13 @@ use shoal_model::{Service, ServiceSpec, Task, TaskState};
 use shoal_store::holds_node;
 use std::time::Duration;
 
-/// The most blocked places that an update skips. If more are blocked, the spec is the likely cause,
-/// and further successors would only load the scheduler.
+/// The maximum number of blocked slots that an update skips. If more are blocked, the spec is the
+/// likely cause, and further successors would only load the scheduler.
 const BLOCKED_SKIPPED_MAX: usize = 32;
 
-/// How long after an update's end crashes can still fail it, if its deployment still runs. A
-/// deployment may wait for some other service for weeks, and later crashes more likely have another
-/// cause.
+/// How long after an update completes crashes can still fail it, provided that its deployment is
+/// still running. A deployment may wait for another service for weeks, and later crashes more
+/// likely have another cause.
 const WATCHED_AFTER_END: Duration = Duration::from_secs(300);
 
 /// Stages in which a successor waits for its turn.
@@ -69,7 +69,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
         progress.proofs.watch(task, pass);
     }
     match status {
-        // The update knows its own tasks, and so its failures, by their being made after its start.
+        // An update identifies its own tasks, and so its failures, by a creation time after its
+        // start. That fails if the start time is in the future.
         Some(status) if status.state.is_moving() && inputs.now.is_ahead(status.started_at) => {
             let status = UpdateStatus { started_at: inputs.now.wall, ..status.clone() };
             pass.actions.push(with_status(service, status));
@@ -90,7 +91,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
         // The update waits for one of its successors to get a node.
         Some(status) if status.awaits_start && progress.is_untried() => {}
         Some(status) if status.state.is_paused() => {
-            // Replacements that have begun are finished, and no other begins.
+            // Finish the replacements that have begun, but start no new ones.
             finish_overlaps(inputs, &progress, pass);
             // The planner may need the successor for a task that has to leave its node.
             let has_to_leave = |task: &Task| Reason::of(inputs, task).is_some();
@@ -101,8 +102,8 @@ pub(super) fn plan(inputs: &Inputs<'_>, pass: &mut Pass) {
             pass.actions.extend(waiting.map(|task| stop(inputs, task)));
         }
         Some(_) | None => {
-            // These slots were on unreachable nodes when the update ended. They get its parallelism
-            // and its checks.
+            // These slots were on unreachable nodes when the update ended. They are now replaced
+            // with the update's parallelism and checks.
             let is_due = |step: &Step<'_>| {
                 !step.old.is_empty()
                     && (step.new.is_none()
@@ -153,8 +154,8 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
     let at_once = parallelism(inputs);
     let mut capacity = at_once.saturating_sub(progress.in_flight());
     if config.delay_ns > 0 {
-        // The places of a batch are not ready at the same moment. The delay holds back only the
-        // next batch.
+        // The slots of a batch don't become ready at the same moment. The delay applies only to the
+        // next batch, not to the rest of this one.
         let in_batch = progress.begun() % at_once;
         capacity = capacity.min(at_once - in_batch);
         if let Some(wait) = delay_left(inputs, progress) {
@@ -173,8 +174,8 @@ fn advance(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, 
     prepare_successors(inputs, progress, (ahead, capacity), pass);
 }
 
-/// Makes successors for at most `ahead` slots whose old task runs, and replaces at most `capacity`
-/// old tasks that don't.
+/// Creates successors for at most `ahead` slots whose old task is running, and replaces at most
+/// `capacity` old tasks that are not running.
 fn prepare_successors(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
@@ -187,7 +188,8 @@ fn prepare_successors(
         let is_kept = keeps_versions(inputs.service) && step.old.iter().any(is_restored);
         let mut placed = progress.placed(step);
         if placed.any(|task| is_live(task) && task.status.state == TaskState::Running) || is_kept {
-            // The queued slots wait for an empty one, so it must not wait for them.
+            // The queued slots wait for an empty slot to be filled, so the empty slot must not wait
+            // for them in turn.
             let is_empty = step.tasks.gap(progress.proofs).is_some();
             if !is_getting_capacity(inputs, step) && (take(&mut ahead) || is_empty || is_broken) {
                 pass.actions.extend(successor(inputs, step));
@@ -196,14 +198,15 @@ fn prepare_successors(
             || take(&mut capacity)
             || is_broken
         {
-            // The new task comes in the same entry, or the slot would get its old version again.
+            // Create the new task in the same log entry. Otherwise the slot would be refilled with
+            // its old version.
             stop_old(inputs, step, pass);
             pass.actions.extend(successor(inputs, step));
         }
     }
 }
 
-/// Why the failure action applies now.
+/// Returns why the update's failure action applies now, if it does.
 fn why_it_fails(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
@@ -236,7 +239,7 @@ fn is_getting_capacity(inputs: &Inputs<'_>, step: &Step<'_>) -> bool {
     step.old.iter().any(|old| !holds_node(old)) && step.tasks.all().any(is_stopping)
 }
 
-/// Stops the old tasks whose successors have passed beside them.
+/// Stops the old tasks whose successors have passed their checks while running beside them.
 fn finish_overlaps(inputs: &Inputs<'_>, progress: &Progress<'_>, pass: &mut Pass) {
     let last_good = progress.last_good();
     for step in progress.at(&[Stage::Overlapping]).filter(|_| !inputs.outcome.keeps_old_tasks()) {
@@ -246,8 +249,8 @@ fn finish_overlaps(inputs: &Inputs<'_>, progress: &Progress<'_>, pass: &mut Pass
     }
 }
 
-/// Gives at most `capacity` slots with a waiting successor their turn. Returns the remaining
-/// capacity.
+/// Starts the replacement in at most `capacity` slots that have a waiting successor. Returns the
+/// remaining capacity.
 fn switch_over(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
@@ -306,8 +309,8 @@ fn switch_over(
     capacity
 }
 
-/// Whether the successor could not start after the end of an old task that serves, because it would
-/// have to wait for yet another task.
+/// Whether the successor would still have to wait for another task after the serving old task has
+/// ended.
 fn is_held_up(inputs: &Inputs<'_>, step: &Step<'_>, pass: &mut Pass) -> bool {
     step.old.iter().any(|old| is_serving(old)) && step.tasks.is_blocked(inputs, pass)
 }
@@ -331,13 +334,13 @@ fn successor(inputs: &Inputs<'_>, step: &Step<'_>) -> Option<StoreAction> {
     TaskFactory::new(inputs).prepare(step.place, not_before)
 }
 
-/// The rest of `--update-delay` after the last batch.
+/// Returns how much of `--update-delay` remains since the last batch.
 fn delay_left(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> {
     let delay = Duration::from_nanos(inputs.service.rollout().delay_ns);
     let started = progress.at(&[Stage::Moving, Stage::Overlapping, Stage::Done]);
     let started = started.filter_map(|step| {
-        // A rollback keeps the tasks that the update had not reached. They are no batch that it has
-        // to wait for.
+        // A rollback keeps the tasks that the update had not reached. They don't count as a batch,
+        // so no delay follows them.
         let new = step.new.filter(|task| task.spec_version >= inputs.service.spec_version)?;
         Some(since_takeover(step, new, inputs.now))
     });
@@ -346,10 +349,10 @@ fn delay_left(inputs: &Inputs<'_>, progress: &Progress<'_>) -> Option<Duration> 
     (passed < delay).then(|| delay - passed)
 }
 
-/// How long ago `new` began to serve in its place.
+/// Returns how long ago `new` started serving in its slot.
 ///
-/// The record of a task that crashes or flaps changes each time. That must neither restart the
-/// delay nor end it, so for such a task the end of its predecessor counts.
+/// A task's record changes each time the task crashes or flaps. That must neither restart the delay
+/// nor end it, so for such a task the time is measured from the end of its predecessor.
 fn since_takeover(step: &Step<'_>, new: &Task, now: Moment) -> Duration {
     if new.status.restarts == 0 && !new.status.has_flapped() {
         return now.age(new.serving_since());
@@ -358,8 +361,9 @@ fn since_takeover(step: &Step<'_>, new: &Task, now: Moment) -> Duration {
     replaced.map(|task| now.age(task.meta.updated_at)).fold(now.age(new.meta.created_at), Ord::min)
 }
 
-/// Fails an update whose deadline has passed. It only pauses for as long as no node can try it, a
-/// task with data is still starting, or its replica group lacks a member.
+/// Fails an update whose deadline has passed. The update is only paused instead while no node can
+/// run the new version, a task with data is still starting, or a member of its replica group is
+/// unavailable.
 fn miss_deadline(
     inputs: &Inputs<'_>,
     progress: &Progress<'_>,
@@ -384,8 +388,9 @@ fn miss_deadline(
     vec![paused(inputs.service, &UpdateStatus { awaits_start: true, ..status.clone() }, &why)]
 }
 
-/// Ends the pause of [`miss_deadline`]. After a slow start the update keeps its starting time, so
-/// that a failure of that task counts. After a wait for nodes, its deadline begins again.
+/// Resumes an update that [`miss_deadline`] has paused. After a slow start the update keeps its
+/// start time, so that a failure of the slow task still counts. After a wait for nodes, the
+/// deadline restarts.
 fn after_wait(inputs: &Inputs<'_>, status: &UpdateStatus) -> UpdateStatus {
     let has_begun = inputs.tasks().any(|task| {
         task.spec_version >= inputs.service.spec_version && task.status.state >= TaskState::Starting
@@ -398,8 +403,8 @@ fn after_wait(inputs: &Inputs<'_>, status: &UpdateStatus) -> UpdateStatus {
     }
 }
 
-/// Every place has had its turn, except perhaps that of the last good task, which a failing version
-/// does not get.
+/// Whether the update has tried every slot, except perhaps the slot of the last good task, which is
+/// never given to a failing version.
 fn is_exhausted(progress: &Progress<'_>) -> bool {
     let only_failures = progress.at(&[Stage::Failed]).next().is_some()
         && !progress.at(&[Stage::Done]).any(|step| step.new.is_some_and(is_live));
@@ -413,18 +418,18 @@ fn is_exhausted(progress: &Progress<'_>) -> bool {
 /// Ends the update once its tasks have served for their monitor windows.
 fn finish(inputs: &Inputs<'_>, progress: &Progress<'_>, status: &UpdateStatus, pass: &mut Pass) {
     let now = inputs.now;
-    // A rollback keeps the tasks that the update has not reached, which have no window.
+    // A rollback keeps the tasks that the update has not reached. They have no monitor window.
     let is_awaited = |task: &Task| {
         let needed = if is_watched(task) { Proof::Window } else { Proof::MinHealthy };
         is_live(task) && progress.proofs.of(task) < needed
     };
-    // A new leader has yet to hear whether such a task is still there.
+    // A new leader does not know yet whether a task without a monitor window is still running.
     let unheard = progress.proofs.blind_time().saturating_sub(now.elapsed);
     let mut new = progress.at(&[Stage::Done]).filter_map(|step| step.new);
     if !unheard.is_zero() && new.any(|task| !is_watched(task)) {
         return pass.wake_after(unheard);
     }
-    // A crash that the update tolerates is a result too.
+    // Don't wait for a task whose crash the update tolerates: its outcome is already known.
     let mut done = progress.at(&[Stage::Done]).filter(|it| progress.repaired_crash(it).is_none());
     if done.any(|step| step.new.is_some_and(is_awaited)) || progress.awaits_drain() {
         return;
@@ -457,9 +462,9 @@ fn why_failed(progress: &Progress<'_>) -> Option<String> {
     Some(format!("{} of the new version failed{colon}{err}", count(1 + failed.count())))
 }
 
-/// Why a completed update has failed after all: a new task keeps crashing while the deployment that
-/// has brought it still runs. One crash is not enough, because the restart of another service may
-/// cause it.
+/// Returns why a completed update has failed after all: a new task keeps crashing while the
+/// deployment that started the update is still running. One crash is not enough, because another
+/// service's restart may cause it.
 fn why_failed_after_end(inputs: &Inputs<'_>, status: &UpdateStatus) -> Option<String> {
     let service = inputs.service;
     let stack = inputs.state.stack_by_name(service.stack()?)?;
@@ -487,7 +492,8 @@ fn count(tasks: usize) -> String {
     if tasks == 1 { "1 task".to_owned() } else { format!("{tasks} tasks") }
 }
 
-/// Keeps the numbers that an update goes on against, for the user's warning.
+/// Stores the request counts of an update that continues despite unconfirmed failures, so that the
+/// user can be warned.
 fn with_unconfirmed_failures(inputs: &Inputs<'_>, status: &UpdateStatus) -> Option<StoreAction> {
     let crate::release_analysis::AnalysisResult::Unconfirmed(score) = inputs.outcome else {
         return None;
@@ -497,7 +503,7 @@ fn with_unconfirmed_failures(inputs: &Inputs<'_>, status: &UpdateStatus) -> Opti
         .then(|| with_status(inputs.service, UpdateStatus { score, ..status.clone() }))
 }
 
-/// Fails an update or a canary, and keeps the numbers in its status.
+/// Fails an update or a canary, and stores the request counts in its status.
 pub(super) fn fail_by_requests(
     inputs: &Inputs<'_>,
     status: &UpdateStatus,
@@ -545,8 +551,9 @@ fn fail(inputs: &Inputs<'_>, status: &UpdateStatus, why: &str) -> Vec<StoreActio
     }
 }
 
-/// Whether only a stack's default asks for the rollback, and no version is known to work. Going
-/// back to an earlier attempt would undo what this one has corrected in the other services.
+/// Whether the rollback comes only from the stack's default, and no version is known to work.
+/// Rolling back to an earlier attempt would undo the fixes that this attempt has made in the other
+/// services.
 fn is_being_set_up(inputs: &Inputs<'_>) -> bool {
     let service = inputs.service;
     !service.has_route_defaults()
@@ -554,7 +561,7 @@ fn is_being_set_up(inputs: &Inputs<'_>) -> bool {
         && implied_job::is_in_first_deployment(inputs.state, service)
 }
 
-/// Why the service must not return to `previous` any more, and what to do.
+/// Returns why the service must no longer be rolled back to `previous`, with a suggested fix.
 fn denial(inputs: &Inputs<'_>, previous: &ServiceSpec) -> Option<String> {
     let service = inputs.service;
     let number = service.history.last_completed().map_or(0, |version| version.number);

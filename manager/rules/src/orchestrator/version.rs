@@ -19,7 +19,8 @@ pub fn is_current(state: &State, service: &Service, task: &Task) -> bool {
                 || state.fails_over(task)))
 }
 
-/// A task's spec has its placeholders filled in; those of its node once it is assigned.
+/// A task's spec has its placeholders expanded. The node's placeholders are expanded once the task
+/// is assigned.
 fn has_spec_of(state: &State, service: &Service, task: &Task) -> bool {
     let wanted = &service.spec.task;
     let node_id = task.node_id.filter(|_| task.status.state >= TaskState::Assigned);
@@ -39,7 +40,8 @@ fn has_spec_of(state: &State, service: &Service, task: &Task) -> bool {
     }
 }
 
-/// A number that the tasks of one version share. That of the current version is the greatest.
+/// Returns a number that all tasks of one version share. The current version has the greatest
+/// number.
 pub(super) fn generation(state: &State, service: &Service, task: &Task) -> u64 {
     if is_current(state, service, task) { u64::MAX } else { task.spec_version }
 }
@@ -49,8 +51,9 @@ pub(super) fn is_updating(service: &Service) -> bool {
     service.unfinished_update().is_some_and(|status| status.state.is_moving())
 }
 
-/// Whether a slot keeps its version until the update reaches it. That is so while the new version
-/// is not known to work. A rollback returns to one that is.
+/// Whether a slot keeps its version until the update reaches it. This applies while the new version
+/// is not known to work. It doesn't apply to a rollback, which returns to a version that is known
+/// to work.
 pub(super) fn keeps_versions(service: &Service) -> bool {
     service.unfinished_update().is_some_and(|status| !status.state.is_rollback())
 }

@@ -6,10 +6,10 @@ use super::watch::Alarm;
 use shoal_model::control::{CanaryHealth, Phase, ServiceProgress};
 use shoal_model::route::traffic_poll::Score;
 
-/// `progress` has the two versions, and `alarm` is the one about their service.
+/// `progress` contains the two versions, and `alarm` is their service's alarm.
 ///
-/// A canary counts as failing on much less evidence than its abort needs, because this only holds a
-/// user back.
+/// Reporting a canary as failing takes much less evidence than aborting it, because the report only
+/// discourages the user from promoting it.
 pub fn canary_health(
     progress: &ServiceProgress,
     score: Score,
@@ -33,8 +33,8 @@ pub fn canary_health(
 }
 
 /// Whether the new version fails a large share of its requests or probes, and the old one does not.
-/// Its tasks are ready all the same, so only this keeps it from looking healthy until the analysis
-/// has a result.
+/// Its tasks are still ready, so without this check it would look healthy until the analysis has a
+/// result.
 pub fn is_doubtful(score: Score) -> bool {
     [score.users, score.probes].into_iter().any(|counts| {
         failed_share(counts.new) >= LARGE_SHARE && failed_share(counts.old) < LARGE_SHARE

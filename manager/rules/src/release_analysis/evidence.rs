@@ -1,4 +1,5 @@
-//! The request counts from the proxies, also with each single client, path or node excluded.
+//! The request counts from the proxies: in total, and with each single client, path or node
+//! excluded.
 
 use super::statistics::failed_share;
 use shoal_model::NodeId;
@@ -8,16 +9,16 @@ use std::time::Duration;
 
 /// How far a [`Window`] looks back.
 pub(super) const WINDOW: Duration = Duration::from_secs(30);
-/// A [`Window`] forgets in steps of this length.
+/// The length of a time slice. A [`Window`] discards old counts one slice at a time.
 const SLICE: Duration = Duration::from_secs(2);
-/// So many answers show that a part of a site works.
+/// The number of successful responses that show that a part of a site works.
 pub(super) const SERVED_MIN: u64 = 3;
 
 /// The requests of both versions, as each node has counted them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Evidence(BTreeMap<NodeId, Versions<Tally>>);
 
-/// What was counted lately, in slices with their starts, oldest first.
+/// Recent counts in time slices, each with its start time, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Window<T>(VecDeque<(Duration, T)>);
 
@@ -32,7 +33,7 @@ impl Evidence {
         all
     }
 
-    /// Forgets what all other nodes have counted.
+    /// Discards the counts of all nodes that are not in `nodes`.
     pub(super) fn keep(&mut self, nodes: &BTreeSet<NodeId>) {
         self.0.retain(|node_id, _| nodes.contains(node_id));
     }
@@ -53,11 +54,11 @@ impl Evidence {
         }
     }
 
-    /// The client requests: all of them first, and then without each client, each path and each
-    /// node.
+    /// Returns several views of the client request counts: first the total, and then the total
+    /// without each single client, path and node.
     ///
-    /// The only ingress node of a cluster has to be believed. It is left out only if the cluster
-    /// `has_second_node`.
+    /// If a cluster has only one ingress node, its counts have to be trusted. A node is excluded
+    /// only if `has_second_node` is true.
     pub(super) fn client_views(&self, has_second_node: bool) -> Vec<Versions<Counts>> {
         let tallies = self.tallies();
         let both = views(&tallies.old).zip(views(&tallies.new));
@@ -65,7 +66,8 @@ impl Evidence {
         both.chain(self.without_each_node(Tally::users, has_second_node)).collect()
     }
 
-    /// The probes: all of them first, and then without each node.
+    /// Returns several views of the probe counts: first the total, and then the total without each
+    /// single node.
     pub(super) fn probe_views(&self, has_second_node: bool) -> Vec<Versions<Counts>> {
         let others = self.without_each_node(|tally| tally.probes, has_second_node);
         [self.score().probes].into_iter().chain(others).collect()
@@ -90,29 +92,30 @@ fn merge(sums: &mut Versions<Tally>, more: &Versions<Tally>) {
     sums.new.merge(&more.new);
 }
 
-/// The client requests: all of them first, and then without each client and each path.
+/// Returns several views of the client request counts: first the total, and then the total without
+/// each single client and path.
 pub(super) fn views(tally: &Tally) -> impl Iterator<Item = Counts> {
     let parts = without_each(&tally.clients).chain(without_each(&tally.paths));
     [tally.users()].into_iter().chain(parts)
 }
 
-/// Whether the failures are those of one path, while others are served. That path may be the one
-/// that probes ask for.
+/// Whether only one path fails, while other paths are served. The failing path may be the one that
+/// probes request.
 pub(super) fn serves_other_paths(tally: &Tally) -> bool {
     let share = failed_share(tally.users());
     without_each(&tally.paths)
         .any(|rest| rest.served >= SERVED_MIN && failed_share(rest) <= share / 4.0)
 }
 
-/// Whether only one path of the new version has failed, and clients ask for others that it has
-/// hardly been tried on.
+/// Whether only one path of the new version has failed, and clients use other paths on which that
+/// version has had hardly any requests.
 pub(super) fn has_untried_paths(tallies: &Versions<Tally>) -> bool {
     let mut rests = without_each(&tallies.old.paths).zip(without_each(&tallies.new.paths));
     rests.any(|(old, new)| new.failed == 0 && old.plus(new).served > 0)
 }
 
-/// For each part, the sum of all other parts. It adds those up and does not subtract, because a
-/// lying node can saturate the sum of all.
+/// Returns, for each part, the sum of all other parts. It adds them up instead of subtracting from
+/// the total, because a lying node can saturate the total.
 pub(super) fn without_each(parts: &[Counts]) -> impl Iterator<Item = Counts> {
     (0..parts.len()).map(|at| parts[..at].iter().chain(&parts[at + 1..]).copied().sum())
 }

@@ -8,12 +8,14 @@
 //! * `release` selects the services to analyse, and holds the results.
 //! * `trial` compares the two versions of one release. `watch` finds a route that fails a large
 //!   share of its requests.
-//! * `stall` finds a new version that answers only some of its requests.
-//! * `refusals` finds one that reports no fault, but turns nearly all requests away.
-//! * `paths` finds single paths that have stopped working. That only informs, so one is enough.
+//! * `stall` detects a new version that responds to only some of its requests.
+//! * `refusals` detects a new version that reports no server errors, but rejects nearly all
+//!   requests.
+//! * `paths` detects individual paths that have stopped working. The result is only informational,
+//!   so a single path is enough.
 //! * `pauses` finds the times in which a version can't be analysed.
-//! * `advice` tells a user whether a canary looks well.
-//! * `evidence` holds the numbers, and `statistics` says when they differ.
+//! * `advice` tells a user whether a canary looks healthy.
+//! * `evidence` stores the counts, and `statistics` tests whether they differ significantly.
 
 mod advice;
 mod evidence;

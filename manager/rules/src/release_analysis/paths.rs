@@ -10,15 +10,16 @@ use shoal_model::route::proxy::{FailingPath, FailingPaths};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// So many clients must have failed, if the path has served one of them before.
+/// The minimum number of clients for which a path must fail, if it has served one of them before.
 const CLIENTS_MIN: u32 = 3;
-/// So many must have failed otherwise. Their requests may be of a kind that has never worked.
+/// The minimum number of clients for which a path must fail, if it has served none of them before.
+/// Their requests may be of a kind that has never worked.
 const STRANGERS_MIN: u32 = 6;
 const FAILURES_MIN: u64 = 5;
 /// How long a version must fail a path that it has served before the path counts as broken. It may
 /// fail for a moment, as when its database restarts.
 const LASTED_MIN_MS: u64 = 10_000;
-/// An alarm names at most so many paths.
+/// The maximum number of paths that an alarm lists.
 const NAMES_MAX: usize = 3;
 
 /// The broken paths of a service. It has no counts of requests, so it rarely changes.
@@ -28,7 +29,7 @@ pub struct PathAlarm {
     pub routes: BTreeSet<RouteKey>,
     /// The first few broken paths, as far as their routes show them.
     pub names: Quote,
-    /// The shown number of the newest version that fails one of the paths.
+    /// The user-visible number of the newest version that fails on one of the paths.
     pub version: u64,
     /// Only earlier versions had served the path that `version` fails.
     pub is_since_release: bool,
@@ -40,7 +41,7 @@ pub struct PathAlarm {
 pub fn path_alarms(state: &State, reports: &[FailingPaths]) -> BTreeMap<ServiceId, PathAlarm> {
     let mut services = BTreeMap::<ServiceId, Vec<(&RouteKey, FailingPath)>>::new();
     for (key, path) in broken_paths(reports) {
-        // A user turns release analysis off to say that refusals are intended.
+        // By turning release analysis off, a user declares that rejected requests are intended.
         if let Some(route) = state.route(key)
             && !(path.is_refused && route.service.spec.ignores_requests)
         {

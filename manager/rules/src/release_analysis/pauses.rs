@@ -5,18 +5,19 @@ use shoal_model::route::traffic_poll::Compared;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The longest that all pauses of a trial last together. It is enough for a reboot, or for the
-/// proxy to drop a client that reads nothing, and is within an update's default deadline.
+/// The maximum total length of a trial's pauses. It is long enough for a reboot, or for the proxy
+/// to drop a client that reads nothing, and is within an update's default deadline.
 const PAUSED_MAX: Duration = Duration::from_secs(180);
-/// The proxies count as away if none has answered a poll for this long.
+/// The proxies count as unavailable if none has responded to a poll for this long.
 const AWAY_AFTER: Duration = Duration::from_millis(2_500);
 
-/// The pauses of one trial. All times are by the loop's steady clock.
+/// The pauses of one trial. All times are by the loop's monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
-    /// The nodes whose last answer was that clients [hold](Compared::is_held) the new tasks.
+    /// The nodes whose last response reported that clients [hold](Compared::is_held) the new tasks,
+    /// that is, keep them busy.
     holders: BTreeSet<NodeId>,
-    /// The new version has fallen silent while it was held, and has served nothing since.
+    /// The new version stopped responding while clients kept it busy, and has served nothing since.
     is_blocked: bool,
     answered_at: Option<Duration>,
     assessed_at: Option<Duration>,
@@ -35,8 +36,8 @@ impl Pauses {
         self.is_blocked &= new.users().plus(new.probes).served == 0;
     }
 
-    /// Whether downloads may occupy all workers of the new version. One that still answers, even
-    /// with errors, has a free worker.
+    /// Whether downloads may be occupying all workers of the new version. A version that still
+    /// responds, even with errors, has a free worker.
     pub(super) fn is_blocked(&mut self, is_silent: bool, nodes: &BTreeSet<NodeId>) -> bool {
         self.is_blocked = (self.is_blocked || is_silent) && !self.holders.is_disjoint(nodes);
         self.is_blocked
@@ -47,7 +48,8 @@ impl Pauses {
         nodes.is_empty() || self.answered_at.is_none_or(|at| now >= at + AWAY_AFTER)
     }
 
-    /// Returns the time since the last call, if a pause `is_wanted` and is still allowed.
+    /// Returns the time since the last call, if `is_wanted` is true and the limit on pauses is not
+    /// reached.
     pub(super) fn take(&mut self, is_wanted: bool, now: Duration) -> Option<Duration> {
         let step = now.saturating_sub(self.assessed_at.replace(now).unwrap_or(now));
         let pause = (is_wanted && self.paused_for < PAUSED_MAX).then_some(step)?;

@@ -1,9 +1,10 @@
-//! Finds a new version that refuses nearly all that the old one accepts.
+//! Detects a new version that rejects nearly all requests that the old version accepts.
 //!
-//! Every site refuses requests, and a client can cause as many refusals as it likes. So the main
-//! witness is the front page, which the proxies ask for themselves. Its answer is remembered, and
-//! so compares even if the two versions never run together. Clients can clear a version, by being
-//! served on other paths. They can fail one only while both versions get the same requests.
+//! Every site rejects some requests, and a client can cause as many rejections as it likes. So the
+//! main evidence is the front page, which the proxies probe themselves. The response is remembered,
+//! so the two versions can be compared even if they never run together. Client requests that
+//! succeed on other paths can clear a version of suspicion. Client requests can fail a version only
+//! while both versions receive the same requests.
 
 use super::evidence::{Evidence, SERVED_MIN};
 use super::release::Lineup;
@@ -13,19 +14,22 @@ use shoal_model::route::traffic_poll::{Reception, Receptions, Refusal, Score, Ve
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How long an update waits for the old version's answer to a probe. It may be the fix for a hang.
+/// How long an update waits for the old version to respond to a probe. The old version may hang,
+/// and the update may be the fix.
 const OLD_AWAITED_FOR: Duration = Duration::from_secs(10);
-/// How long an update waits for the new version's answer to a probe. That version may listen before
-/// it has loaded.
+/// How long an update waits for the new version to respond to a probe. That version may open its
+/// port before it has finished loading.
 const NEW_AWAITED_FOR: Duration = Duration::from_secs(30);
 /// How long the proxies are polled faster while an update waits for either version's answer to a
 /// probe.
 const URGENT_FOR: Duration = Duration::from_secs(3);
-/// Clients usually clear a new version within this time, and no probe is needed then.
+/// Client requests usually show within this time that a new version works, in which case no probe
+/// is needed.
 const CLIENTS_AWAITED_FOR: Duration = Duration::from_secs(1);
-/// A suspicion that can't be confirmed holds an update for this much longer than its [`patience`].
+/// An unconfirmed suspicion delays an update for this long beyond its [`patience`].
 const CONFIRMATION_AWAITED_FOR: Duration = Duration::from_secs(12);
-/// A version is cleared unless it has lost this many paths for each one that it serves.
+/// A version stays under suspicion only if it has lost at least this many paths for each path that
+/// it still serves.
 const LOST_PER_KEPT_MIN: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,21 +42,21 @@ pub(super) enum Finding {
     Refuses(Score),
 }
 
-/// What is known of one release. All times are by the loop's steady clock.
+/// The rejections observed during one release. All times are by the loop's monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     serves: Versions<bool>,
     serves_since: Versions<Option<Duration>>,
     fronts: BTreeMap<NodeId, Front>,
     total: Evidence,
-    /// The requests of the present lineup.
+    /// The requests counted since the set of serving tasks last changed.
     present: Evidence,
     answers: BTreeMap<Refusal, Versions<u64>>,
     suspected_since: Option<Duration>,
     first_suspected_at: Option<Duration>,
 }
 
-/// The last answers to the probes of one node.
+/// The latest responses to one node's probes of the front page.
 #[derive(Debug, Default)]
 struct Front {
     old: Option<Reception>,
@@ -92,7 +96,8 @@ impl Refusals {
         }
     }
 
-    /// `nodes` are those that should answer. Two of them must agree, if there are two.
+    /// `nodes` are the nodes that should respond to polls. If there are at least two, two of them
+    /// must agree.
     pub(super) fn assess(&mut self, nodes: &BTreeSet<NodeId>, now: Duration) -> Finding {
         self.fronts.retain(|node_id, _| nodes.contains(node_id));
         self.total.keep(nodes);
@@ -145,7 +150,8 @@ impl Refusals {
         if is_open { Finding::Open { wants_probes } } else { Finding::Nothing }
     }
 
-    /// The answer that clients get instead, if the new version accepts far fewer of them.
+    /// Returns the rejection that clients receive, if the new version accepts far fewer of their
+    /// requests than the old one.
     fn refusal_of_clients(&self) -> Option<Refusal> {
         let present = self.present.score().users;
         if present.new.failed < SERVED_MIN || !accepts_far_less(present) {
@@ -168,18 +174,20 @@ impl Refusals {
         let refused =
             old.paths.iter().zip(&new.paths).filter(|(_, new)| new.served == 0 && new.failed > 0);
         let lost = refused.filter(|(old, _)| old.served > 0).count();
-        // The one page that is served may be that of a new login.
+        // The only page that is still served may be a newly added login page.
         kept > 0 && (refusal == Refusal::Status(403) || lost < kept * LOST_PER_KEPT_MIN)
     }
 }
 
 impl Front {
-    /// How the new version refuses the front page, unless the old one did much the same.
+    /// Returns how the new version rejects requests for the front page, unless the old version
+    /// rejected them similarly.
     fn new_refusal(&self) -> Option<Refusal> {
         let Reception::Refused(new) = self.new? else { return None };
         let is_new = match self.old? {
             Reception::Accepted => true,
-            // An API has no front page. But it used to look for one, and now does not get that far.
+            // An API has no front page, so both versions reject the probe. It still counts if the
+            // old version got as far as looking for the page, and the new one does not.
             Reception::Refused(old) => old.may_be_meant() && !new.may_be_meant(),
             Reception::Unknown => false,
         };
@@ -190,9 +198,9 @@ impl Front {
 /// How long a version may refuse everything before it has failed.
 const fn patience(refusal: Refusal) -> Duration {
     Duration::from_secs(match refusal {
-        // An application server answers 404 until it has loaded its application.
+        // An application server returns 404 until it has loaded its application.
         Refusal::Status(404) => 30,
-        // Clients get the time to show that other pages work.
+        // Allow time for client requests to show that other pages work.
         _ if refusal.may_be_meant() => 10,
         Refusal::Status(_) | Refusal::Loop => 3,
     })

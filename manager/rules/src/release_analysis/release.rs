@@ -11,14 +11,14 @@ use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Requests decide for this long after a release has begun. Later failures more likely have another
-/// cause.
+/// How long after its start a release is evaluated by its requests. Later failures more likely have
+/// another cause.
 const EVALUATED_FOR: Duration = Duration::from_secs(3_600);
 
 /// The maximum number of tasks of a version whose requests are counted.
 const TASKS_MAX: usize = 200;
 
-/// Tells one canary or update of a service from the next.
+/// Identifies one canary or update of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Release {
     pub(super) spec_version: u64,
@@ -26,24 +26,24 @@ pub struct Release {
     pub is_canary: bool,
 }
 
-/// What the requests of a release may decide now.
+/// The decisions that release analysis may currently make about a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rules {
     pub(super) promote_after: Option<Duration>,
 }
 
-/// The tasks that serve, and the canary's share. Numbers from before a change of these don't
-/// compare with later ones.
+/// The serving tasks, and the canary's traffic share. Counts from before and after a change to
+/// either are not comparable.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lineup {
     pub(super) tasks: Versions<BTreeSet<TaskId>>,
     pub(super) percent: u8,
 }
 
-/// What the requests say about a release.
+/// The result of analysing a release's requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AnalysisResult {
-    /// Nothing speaks against the release. An update goes on, and a canary stays.
+    /// No problem was found. An update continues, and a canary keeps running.
     NoObjection,
     /// The old tasks of an update must stay for a little longer.
     Pending,
@@ -53,7 +53,7 @@ pub enum AnalysisResult {
     /// An update continues although its new version has failed most requests, because too few
     /// clients were affected.
     Unconfirmed(Score),
-    /// The release is to be taken back.
+    /// The release must be rolled back.
     Failed(Score),
     /// The canary is to be promoted.
     Proven(Score),
@@ -63,8 +63,8 @@ pub enum AnalysisResult {
 pub type ReleaseResults = BTreeMap<ServiceId, (Release, AnalysisResult)>;
 
 impl Release {
-    /// The service's canary, or its update if that may roll back. `None` also while a proxy could
-    /// be too old for a traffic poll.
+    /// Returns the service's canary, or its update if the update may be rolled back. Also `None`
+    /// while any proxy could be too old to support traffic polls.
     pub fn of(state: &State, service: &Service) -> Option<Self> {
         let status = service.update_status.as_ref()?;
         let is_canary = status.canary.is_some();
@@ -78,11 +78,11 @@ impl Release {
         is_polled.then_some(Self { spec_version, started_at: status.started_at, is_canary })
     }
 
-    /// `None` if requests decide nothing, or no longer.
+    /// Returns `None` if the release is not, or no longer, evaluated by its requests.
     pub fn rules(self, service: &Service, now: Timestamp) -> Option<Rules> {
         let promote_after = service.spec.promote_after_ms.filter(|_| self.is_canary);
         let promote_after = promote_after.map(Duration::from_millis);
-        // A new leader begins the wait for a promotion again.
+        // Allow twice the wait for a promotion, because a new leader restarts that wait.
         let limit =
             EVALUATED_FOR.saturating_add(promote_after.unwrap_or_default().saturating_mul(2));
         let decides = !service.spec.ignores_requests && now.since(self.started_at) < limit;
@@ -90,7 +90,7 @@ impl Release {
     }
 }
 
-/// The warning about an update that has gone on with [`AnalysisResult::Unconfirmed`].
+/// Returns the warning for an update that has continued with [`AnalysisResult::Unconfirmed`].
 pub fn unconfirmed_failures(service: &Service) -> Option<String> {
     let status = service.update_status.as_ref()?;
     let goes_on = matches!(status.state, UpdateState::Updating | UpdateState::Completed);
@@ -108,7 +108,7 @@ impl AnalysisResult {
         matches!(self, Self::Pending | Self::Probing | Self::Failed(_))
     }
 
-    /// The numbers that have failed the release.
+    /// Returns the request counts that made the release fail.
     pub(crate) const fn failure(self) -> Option<Score> {
         match self {
             Self::Failed(score) => Some(score),
@@ -132,7 +132,7 @@ impl AnalysisResult {
             Self::Pending if release.is_canary || !Lineup::of(state, service).has_both() => {
                 Self::NoObjection
             }
-            // The old version can still be asked when the new one has started.
+            // With start-first, the old version can still be probed after the new one has started.
             Self::Probing
                 if service.starts_first() && Lineup::of(state, service).tasks.new.is_empty() =>
             {
@@ -151,7 +151,7 @@ impl Lineup {
         for task in state.tasks_by_service(service.id).filter(|task| in_rotation(state, task)) {
             let version = match task.spec_version >= service.spec_version {
                 true => &mut tasks.new,
-                // A canary that was corrected is being replaced.
+                // This task belongs to an earlier version of the canary, and is being replaced.
                 false if service.is_canary(task) => continue,
                 false => &mut tasks.old,
             };

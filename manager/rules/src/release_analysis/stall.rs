@@ -12,18 +12,18 @@ use shoal_model::route::traffic_poll::{Counts, Tally, Versions};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// So many good answers, with few unanswered requests among them, show that a version has finished
-/// loading.
+/// The number of successful responses that show that a version has finished loading, provided that
+/// few requests among them went unanswered.
 const ANSWERS_FOR_RECOVERY: u64 = 5;
-/// The spans, in seconds, within which `ANSWERS_FOR_RECOVERY` good answers are looked for. A quiet
-/// site needs long for them, and a busy one shows them soon.
+/// The time spans, in seconds, that are searched for `ANSWERS_FOR_RECOVERY` successful responses. A
+/// quiet site needs a long span to get that many; a busy site needs only a short one.
 const RECOVERY_SPANS_S: [u64; 4] = [2, 4, 8, 16];
 
-/// What is known of one lineup. All times are by the loop's steady clock.
+/// Stall detection for one set of serving tasks. All times are by the loop's monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct Stall {
-    /// The requests since the new version's first answer, or since it last answered well. Before
-    /// that first answer it is silent, which is another matter.
+    /// The requests since the new version's first response, or since it last responded normally.
+    /// Before its first response the version counts as silent, which is handled separately.
     evidence: Option<Evidence>,
     since: Option<Duration>,
 }
@@ -38,7 +38,8 @@ impl Stall {
         }
     }
 
-    /// Notes whether the new version stalls now. `recent` has the last seconds of the same lineup.
+    /// Records whether the new version is stalling now. `recent` contains the last few seconds of
+    /// requests to the same tasks.
     pub(super) fn assess(
         &mut self,
         recent: &Window<Evidence>,

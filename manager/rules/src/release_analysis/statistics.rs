@@ -2,24 +2,24 @@
 
 use shoal_model::route::traffic_poll::{Counts, Versions};
 
-/// Fewer failures than these never take a release back.
+/// The minimum number of failed requests for a release to be rolled back.
 const FAILURES_MIN: u64 = 8;
 
-/// The fewest unanswered requests that count against a version. A single one may be that of a
-/// client that has left at once.
+/// The minimum number of unanswered requests that count against a version. A single one may come
+/// from a client that disconnected immediately.
 const UNANSWERED_MIN: u64 = 2;
 
-/// The G statistic that chance reaches about once in 250,000 comparisons. A release is looked at
-/// many times.
+/// The G statistic that is reached by chance about once in 250,000 comparisons. The threshold is
+/// this high because each release is tested many times.
 const CERTAIN: f64 = 20.0;
 
 /// The G statistic that chance reaches about once in 40 comparisons.
 const LIKELY: f64 = 4.0;
 
-/// A share of failures that is never usual.
+/// A failure rate that is never normal.
 pub(super) const LARGE_SHARE: f64 = 0.25;
 
-/// The share of failures from which a canary can be aborted. Half of it stands in the way of a
+/// The minimum failure rate at which a canary can be aborted. Half this rate is enough to block a
 /// promotion.
 const CANARY_SHARE_MIN: f64 = 0.02;
 
@@ -28,7 +28,7 @@ pub(super) fn failed_share(counts: Counts) -> f64 {
     counts.failed as f64 / counts.total().max(1) as f64
 }
 
-/// The same requests, if all that have no answer have failed.
+/// Returns the same counts, with every unanswered request counted as failed.
 pub(super) fn at_worst(counts: Counts) -> Counts {
     Counts { failed: counts.total() - counts.served, ..counts }
 }
@@ -48,8 +48,9 @@ pub(super) fn is_clearly_worse(counts: Versions<Counts>, is_canary: bool) -> boo
         && g_statistic(old, new) >= CERTAIN
 }
 
-/// Whether the new version accepts at most a fifth as much as the old one. Refused requests are the
-/// failed ones here. A scanner, whom both refuse, does not change that ratio.
+/// Whether the new version's acceptance rate is at most a fifth of the old version's. Here,
+/// rejected requests count as failed. A scanner that both versions reject does not change that
+/// ratio.
 pub(super) fn accepts_far_less(counts: Versions<Counts>) -> bool {
     let accepted = counts.map(|counts| 1.0 - failed_share(*counts));
     counts.old.served > 0 && accepted.new <= accepted.old / 5.0
@@ -88,7 +89,8 @@ pub(super) fn unanswered_share(counts: Counts) -> f64 {
 pub(super) fn seems_worse(counts: Versions<Counts>, is_canary: bool) -> bool {
     let Versions { old, new } = counts;
     let is_above = failed_share(new) > failed_share(old) + CANARY_SHARE_MIN / 2.0;
-    // Beside a canary of 100%, the old version has no requests that could excuse a failure.
+    // Beside a canary that gets 100% of the traffic, the old version has no requests to compare
+    // with, so skip the significance test.
     let is_likely = old.total() == 0 || g_statistic(old, new) >= LIKELY;
     is_above && (failed_share(new) >= LARGE_SHARE || (is_canary && is_likely))
 }

@@ -1,9 +1,9 @@
 //! Compares the two versions of one release.
 //!
-//! Failing a release takes two steps. Some requests raise a *suspicion*, which costs nothing but a
-//! short wait and some probes. Only what is counted after that can fail the release. So the old
-//! version has to serve while the new one is known to fail, and a fault that hits both decides
-//! nothing, whenever it begins.
+//! Failing a release takes two steps. First, some requests raise a *suspicion*, which costs only a
+//! short wait and some probes. Only requests that are counted after that can fail the release. So
+//! the old version has to be serving while the new one is known to fail, and an outage that affects
+//! both versions never fails the release, whenever it begins.
 
 use super::evidence::{
     Evidence, SERVED_MIN, WINDOW, Window, has_untried_paths, serves_other_paths,
@@ -24,10 +24,11 @@ use std::time::Duration;
 
 /// The longest that a whole update waits for a result, from when both versions first serve.
 const WAIT_MAX: Duration = Duration::from_secs(15);
-/// An update goes on once the new version has ended so many requests without raising a suspicion.
+/// An update continues once the new version has completed this many requests without raising a
+/// suspicion.
 const REQUESTS_FOR_UPDATE: u64 = 10;
-/// If clients have not sent the new version `REQUESTS_FOR_UPDATE` requests within this time, probes
-/// do.
+/// If clients have not sent the new version `REQUESTS_FOR_UPDATE` requests within this time, the
+/// proxies send probes instead.
 const CLIENTS_AWAITED_FOR: Duration = Duration::from_secs(1);
 /// The longest that an update of a site without clients waits for a result, in place of
 /// [`WAIT_MAX`].
@@ -35,13 +36,13 @@ const QUIET_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Probes alone fail an update only after this long. No client suffers meanwhile, and the program
 /// may be warming up.
 const UNVISITED_FAILING_MAX: Duration = Duration::from_secs(60);
-/// A canary must have served so many client requests to be promoted.
+/// The number of client requests that a canary must serve before it is promoted.
 pub const REQUESTS_FOR_PROMOTION: u64 = 50;
-/// So many good probes confirm a promotion that would otherwise rest on one client, one path or one
-/// node.
+/// The number of successful probes that confirm a promotion that would otherwise depend on a single
+/// client, path or node.
 const PROBES_FOR_PROMOTION: u64 = 8;
-/// In a part of the requests, fewer failures raise no suspicion. A stray one must not block a
-/// promotion for ever.
+/// The minimum number of failures that raise a suspicion within a subset of the requests. A stray
+/// failure must not block a promotion for ever.
 const FAILURES_IN_PART_MIN: u64 = 3;
 /// How long the proxies are polled faster after a version first looks faulty.
 const URGENT_FOR: Duration = Duration::from_secs(10);
@@ -52,16 +53,16 @@ const SILENCE_NOTICED: Duration = Duration::from_secs(2);
 /// [stalls](Stall) for this long. Some servers listen at once, and take that long to load their
 /// program.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// The longest that an update waits for a result, in place of [`WAIT_MAX`], while the new version
-/// is silent or stalls, or only more requests are missing to fail it.
+/// The longest that an update waits for a result, instead of [`WAIT_MAX`], in two cases: the new
+/// version is silent or stalls, or it is failing but has had too few requests for a decision.
 const LONG_WAIT_MAX: Duration = Duration::from_secs(50);
-/// Within this time both versions get a probe, even if those of one run into their timeout.
+/// Both versions get a probe within this time, even if the probes of one version time out.
 const PROBED_WITHIN: Duration = Duration::from_secs(15);
-/// While a trial is urgent, each poll orders probes until each node has sent each version so many.
-/// That decides a clear case.
+/// While a trial is urgent, every poll requests probes until each node has sent this many to each
+/// version. That is enough to decide a clear case.
 const QUICK_PROBES_PER_NODE: u64 = 16;
-/// The time between two polls with probes, except for the quick probes of an urgent trial. Each
-/// probe is a request that the programs have to work for, also the old one.
+/// The interval between polls that request probes, except for the quick probes of an urgent trial.
+/// Each probe is a real request that adds load to both versions.
 const PROBE_PERIOD: Duration = Duration::from_secs(4);
 
 /// Whether a canary has served enough clients for a promotion, and no worse than the stable
@@ -71,13 +72,13 @@ pub(super) fn has_served_well(score: Score) -> bool {
         && !seems_worse(score.users.map(|counts| at_worst(*counts)), true)
 }
 
-/// What one leader knows about one release. All times are by the loop's steady clock.
+/// One leader's analysis state for one release. All times are by the loop's monotonic clock.
 #[derive(Debug)]
 pub struct Trial {
     pub release: Release,
-    /// Probes keep to one route, so that their answers compare.
+    /// All probes use the same route, so that their responses are comparable.
     pub probed_route: Option<RouteKey>,
-    /// A proxy runs or may come back, so an update waits while none answers.
+    /// A proxy is running or may come back, so an update waits while no proxy responds.
     pub expects_proxy: bool,
     lineup: Lineup,
     serial: u64,
@@ -92,17 +93,18 @@ pub struct Trial {
     pauses: Pauses,
     refusals: Refusals,
     total: Evidence,
-    /// The last seconds of the present lineup.
+    /// The last few seconds of requests to the current set of tasks.
     recent: Window<Evidence>,
-    /// What the present lineup has done while it was under suspicion.
+    /// The requests to the current set of tasks while the new version was under suspicion.
     inquiry: Evidence,
-    /// The requests of a canary alone. They are watched even if they decide nothing.
+    /// The canary's own requests. They are monitored even if release analysis makes no decision
+    /// from them.
     canary: Watch,
     failure: Option<Score>,
     /// The score at the time when the update went on although the new version had failed most
     /// requests.
     unconfirmed: Option<Score>,
-    /// The last assessment lacked probes.
+    /// The last assessment needed more probes.
     wants_probes: bool,
     next_probes: Duration,
 }
@@ -136,14 +138,15 @@ impl Trial {
 
     /// Notes which tasks serve, and returns whether that has changed.
     ///
-    /// The new version gets more of the requests as an update goes on. A fault of both that begins
-    /// late would look like its own in sums over the whole time, so what may fail it is counted
-    /// anew.
+    /// The new version gets a growing share of the requests as an update proceeds. In totals over
+    /// the whole update, a late outage of both versions would therefore look like a failure of the
+    /// new one. So the counts that can fail the release are reset.
     pub fn line_up(&mut self, lineup: Lineup, now: Duration) -> bool {
         if lineup == self.lineup {
             return false;
         }
-        // A canary whose tasks keep crashing never comes to its promotion.
+        // Restart the comparison when a canary task drops out, so that a canary whose tasks keep
+        // crashing is never promoted.
         if self.release.is_canary && !self.lineup.tasks.new.is_subset(&lineup.tasks.new) {
             self.compared_since = None;
         }
@@ -166,7 +169,7 @@ impl Trial {
         Comparison { serial: self.serial, tasks: self.lineup.tasks.clone(), probe: None }
     }
 
-    /// Takes a node's answer, unless that is about other tasks.
+    /// Adds a node's poll response, unless the response is about a different set of tasks.
     pub fn add(&mut self, node_id: NodeId, answer: &Compared, now: Duration) {
         if answer.serial != self.serial {
             return;
@@ -174,7 +177,7 @@ impl Trial {
         self.visited.insert(node_id, answer.is_visited);
         let users = answer.tallies.new.users();
         let probes = answer.tallies.new.probes;
-        // A probe that has failed may have run into its timeout.
+        // A failed probe doesn't count as a response, because it may have timed out.
         if users.ended() > 0 || probes.served > 0 {
             self.silent_since = None;
         } else if users.plus(probes).sent > 0 {
@@ -193,8 +196,8 @@ impl Trial {
         }
     }
 
-    /// The result from all answers so far. `nodes` are those that should answer: the ingress nodes
-    /// that are up and have a proxy.
+    /// Returns the result from all poll responses so far. `nodes` are the nodes that should
+    /// respond: the ingress nodes that are up and have a proxy.
     pub fn assess(
         &mut self,
         rules: Option<Rules>,
@@ -227,8 +230,8 @@ impl Trial {
         if self.release.is_canary { AnalysisResult::NoObjection } else { AnalysisResult::Probing }
     }
 
-    /// Returns whether the trial pauses. Its waits then stand still, and what fails or hangs
-    /// meanwhile is not held against the new version.
+    /// Returns whether the trial is paused. During a pause its timers stop, and requests that fail
+    /// or hang don't count against the new version.
     fn pause(&mut self, nodes: &BTreeSet<NodeId>, now: Duration) -> bool {
         let is_silent = self.silent_for(now) >= SILENCE_NOTICED;
         let is_blocked = self.pauses.is_blocked(is_silent, nodes) && self.lineup.has_both();
@@ -241,7 +244,8 @@ impl Trial {
         self.silent_since = self.silent_since.map(|since| since + pause);
         self.refusals.postpone(pause);
         if is_blocked {
-            // A request that has run into its timeout does not end the silence.
+            // A request that has timed out doesn't count as a response, so the version stays
+            // silent.
             self.silent_since = Some(now.saturating_sub(SILENCE_NOTICED));
             self.inquiry = Evidence::default();
             self.stall = Stall::default();
@@ -259,8 +263,9 @@ impl Trial {
     ) -> AnalysisResult {
         let has_second_node = nodes.len() > 1;
         let mut recent = Evidence::joined(self.recent.last(WINDOW, now));
-        // Forget the counts of all nodes that are not in `nodes`. Otherwise a node could lie and
-        // then withdraw, and its numbers would pass for those of the only node.
+        // Discard the counts of all nodes that are not in `nodes`. Otherwise a node could report
+        // false counts and then leave, and those counts would be trusted as if they came from the
+        // only node.
         for evidence in [&mut recent, &mut self.total, &mut self.inquiry] {
             evidence.keep(nodes);
         }
@@ -299,7 +304,7 @@ impl Trial {
         self.total.score()
     }
 
-    /// Whether the poll that is sent `now` is to order probes.
+    /// Whether the poll that is sent at `now` should request probes.
     pub fn orders_probes(&mut self, now: Duration) -> bool {
         let sent = Evidence::joined(self.recent.last(WINDOW, now)).score().probes.new.sent;
         let quick_max = QUICK_PROBES_PER_NODE * self.visited.len().max(1) as u64;
@@ -311,7 +316,8 @@ impl Trial {
         is_due
     }
 
-    /// Whether an update waits for the next answers, or clients may be suffering until they come.
+    /// Whether an update is waiting for the next poll responses, or clients may see failures until
+    /// they arrive.
     pub fn is_urgent(&self, now: Duration) -> bool {
         let is_young = self.lineup.has_both() && self.compared_for(now) < WAIT_MAX;
         (!self.release.is_canary && is_young)
@@ -319,7 +325,7 @@ impl Trial {
             || self.refusals.is_urgent(now)
     }
 
-    /// The numbers if the requests that the new version has not answered count as failed.
+    /// Returns the score with the new version's unanswered requests counted as failed.
     fn score_with_unanswered(&self) -> Score {
         let mut score = self.score();
         score.users.new = at_worst(score.users.new);
@@ -341,7 +347,8 @@ impl Trial {
         self.silent_since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 
-    /// Any part of the requests can raise a suspicion, so that a flood of good ones hides nothing.
+    /// Any subset of the requests can raise a suspicion, so that a flood of successful requests
+    /// can't hide failures.
     fn is_suspect(&self, evidence: &Evidence, has_second_node: bool) -> bool {
         let is_worse = |counts| seems_worse(counts, self.release.is_canary);
         let score = evidence.score();
@@ -369,8 +376,8 @@ impl Trial {
             && self.inquiry.probe_views(has_second_node).into_iter().all(is_worse)
     }
 
-    /// Whether the new version has long left most clients without an answer, or all of them and the
-    /// probes of two nodes, while the old one serves.
+    /// Whether the old version serves while the new one has not responded for a long time, either
+    /// to most clients, or to all clients and to the probes of two nodes.
     fn hangs(&self, nodes: &BTreeSet<NodeId>, now: Duration) -> bool {
         if self.stall.lasted(now) >= Some(SILENCE_MAX) && self.stall.is_widespread(nodes.len() > 1)
         {
@@ -410,26 +417,28 @@ impl Trial {
             }
             return self.failure.map_or(AnalysisResult::Pending, AnalysisResult::Failed);
         }
-        // A node that has not answered yet may be the one that has all the clients.
+        // A node that has not responded to a poll yet may be the one that receives all client
+        // traffic.
         let is_quiet = nodes.iter().all(|node_id| self.visited.get(node_id) == Some(&false));
         let score = self.score();
-        // Failures that the old version shares may be those of one busy URL, which would hide all
-        // others.
+        // If both versions fail many requests, the cause may be one busy URL, which would hide the
+        // results of all other URLs.
         let is_well = failed_share(score.users.new) < LARGE_SHARE;
         let users = if is_well { score.users.new } else { Counts::default() };
         let is_tried = users.plus(score.probes.new).ended() >= REQUESTS_FOR_UPDATE;
         let is_cleared = is_tried && self.suspected_since.is_none();
         let is_failing =
             self.total.client_views(nodes.len() > 1).into_iter().all(fails_most_unlike_old);
-        // Without clients, only the old version's answers show that probes can get any.
+        // Without clients, only the old version's responses show that a probe can get a response at
+        // all.
         let is_silent =
             self.silent_for(now) >= SILENCE_NOTICED && (!is_quiet || score.probes.old.served > 0);
         let stalls = self.stall.lasted(now).is_some();
         if (is_failing || is_silent || stalls) && self.compared_for(now) < LONG_WAIT_MAX {
             return AnalysisResult::Pending;
         }
-        // New tasks begin the count anew, and that must not let a version through which has served
-        // nothing so far.
+        // New tasks reset the counts. That must not let a version pass that has served nothing so
+        // far.
         let is_unserved = score.probes.old.served > 0 && score.probes.new.served == 0;
         let wait_max = if is_quiet && is_unserved {
             UNVISITED_FAILING_MAX
@@ -439,7 +448,7 @@ impl Trial {
             WAIT_MAX
         };
         if nodes.is_empty() || is_cleared || self.compared_for(now) >= wait_max {
-            // The totals also hold what earlier tasks have left unanswered while they were
+            // The totals also include requests that earlier tasks left unanswered while they were
             // starting.
             let hangs = stalls && self.stall.is_most();
             let score = if hangs { self.score_with_unanswered() } else { score };

@@ -1,6 +1,6 @@
 //! Whether a route, or a canary, fails a large share of its requests.
 //!
-//! The result only informs, so the word of one node is enough.
+//! The result is only informational, so a single node's report is enough.
 
 use super::evidence::{SERVED_MIN, WINDOW, Window, serves_other_paths, views, without_each};
 use super::paths::PathAlarm;
@@ -11,16 +11,18 @@ use shoal_model::route::traffic_poll::{Counts, Tally};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Fewer failed client requests within the window raise an alarm only if they are most of them, and
-/// probes fail too.
+/// The number of failed client requests within the window that raises an alarm. Fewer failures
+/// raise one only if they are the majority of the requests, and probes fail too.
 const FAILURES_MIN: u64 = 5;
-/// So many failed probes confirm what clients see, and so many good ones in a row withdraw that.
+/// The number of failed probes that confirm the failures that clients see. The same number of
+/// consecutive successful probes withdraws the confirmation.
 const PROBES_MIN: u64 = 2;
 /// Below this share of failures, an alarm ends.
 const USUAL_SHARE: f64 = 0.1;
-/// An alarm begins, and ends, once its cause has been there, or gone, for this long.
+/// An alarm is raised once its cause has been present for this long, and ends once the cause has
+/// been absent for this long.
 const PERSISTENCE: Duration = Duration::from_secs(10);
-/// Good answers for this long outweigh the failures of the rest of the window.
+/// Successful responses for this long outweigh the failures in the rest of the window.
 const RECOVERY: Duration = Duration::from_secs(6);
 
 /// How much fails.
@@ -38,16 +40,17 @@ pub struct Alarm {
     pub degree: Degree,
 }
 
-/// The gravest alarm of each service.
+/// The most severe alarm of each service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Alarms {
     pub services: BTreeMap<ServiceId, Alarm>,
     pub paths: BTreeMap<ServiceId, PathAlarm>,
-    /// This leader has watched for long enough that a service without an alarm is known to be well.
+    /// This leader has monitored requests for long enough that a service without an alarm is known
+    /// to be healthy.
     pub are_complete: bool,
 }
 
-/// The recent requests of a route or a canary. All times are by the loop's steady clock.
+/// The recent requests of a route or a canary. All times are by the loop's monotonic clock.
 #[derive(Debug, Default)]
 pub struct Watch {
     recent: Window<Tally>,
@@ -62,18 +65,18 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Begins because some of these requests have failed.
+    /// Starts a watch because some of the requests in `first` have failed.
     pub fn after(first: Counts, now: Duration) -> Self {
         Self { first: Some((now, first)), ..Self::default() }
     }
 
-    /// Begins because an earlier leader has raised an alarm for the route's service. Failing probes
-    /// alone renew it.
+    /// Starts a watch because an earlier leader raised an alarm for the route's service. Failing
+    /// probes are enough to renew that alarm.
     pub fn inherited() -> Self {
         Self { is_raised: true, ..Self::default() }
     }
 
-    /// Takes what the proxies have counted since the last poll.
+    /// Adds the proxies' counts since the last poll.
     pub fn add(&mut self, tally: &Tally, now: Duration) {
         self.recent.add(now, |slice| slice.merge(tally));
     }
@@ -93,7 +96,7 @@ impl Watch {
         self.degree
     }
 
-    /// Whether the proxies should send requests of their own.
+    /// Whether the proxies should send probes.
     pub fn wants_probes(&self, now: Duration) -> bool {
         self.is_raised || self.is_suspect(&self.sum(WINDOW, now), now)
     }
@@ -108,8 +111,8 @@ impl Watch {
         let latest = self.sum(RECOVERY, now);
         let is_well =
             |counts: Counts| counts.served >= SERVED_MIN && failed_share(counts) < USUAL_SHARE;
-        // One client can't raise an alarm, but nobody may be told that all is well while its
-        // requests still fail.
+        // A single client can't raise an alarm, but an alarm that is already raised must not end
+        // while that client's requests still fail.
         let goes_on = self.is_raised && without_each(&all.paths).all(|rest| self.is_large(rest));
         let is_widespread = goes_on || views(&all).all(|view| self.is_large(view));
         let is_confirmed = (self.is_raised || self.is_suspect(&all, now))
@@ -120,7 +123,7 @@ impl Watch {
         // Probes of a front page that works must not hide the failures that clients see.
         let share = failed_share(latest.users().plus(latest.probes)).max(failed_share(all.users()));
         let degree = if share > 0.5 { Degree::Most } else { Degree::Many };
-        // The rest of an earlier fault must not make one bad path look like many.
+        // Failures left over from an earlier outage must not make one failing path look like many.
         let is_one_path = latest.probes.failed == 0
             && latest.users().failed >= FAILURES_MIN
             && without_each(&latest.paths).any(|rest| rest.failed == 0);

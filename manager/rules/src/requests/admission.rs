@@ -8,8 +8,8 @@ use shoal_model::rpc::{ErrorCode, RpcError};
 use shoal_model::{NodeId, NodeRole};
 use shoal_store::{State, role_now};
 
-/// Checks that a manager has forwarded the request, and that its caller has the `needed` role. The
-/// leader `own` trusts itself.
+/// Checks that a manager forwarded the request, and that its caller has the `needed` role. `own` is
+/// the leader, which trusts itself.
 pub fn check_senders(
     state: &State,
     own: NodeId,
@@ -27,8 +27,8 @@ pub fn check_senders(
     Ok(())
 }
 
-/// Refuses requests and settings that some node does not support. The leader may be that node, and
-/// could not read the request.
+/// Rejects requests and settings that some node does not support. That node may be the leader,
+/// which then could not decode the request.
 pub fn check_level(state: &State, request: &ControlRequest) -> Result<(), RpcError> {
     let agreed = state.feature_level();
     if agreed.max(managers_level(state, request)) < request.feature_level() {
@@ -42,8 +42,9 @@ pub fn check_level(state: &State, request: &ControlRequest) -> Result<(), RpcErr
     Ok(())
 }
 
-/// A restore stores nothing new, so it needs only a leader that can read it. It must not wait for
-/// the upgrade of a node that is lost. For other requests this is zero.
+/// For a restore, returns the lowest feature level among the managers that are up; for other
+/// requests, zero. A restore stores nothing new, so only the leader has to understand it. It must
+/// not wait for a lost node to be upgraded.
 fn managers_level(state: &State, request: &ControlRequest) -> u32 {
     if !matches!(request, ControlRequest::RestoreVolumes(_)) {
         return 0;

@@ -12,7 +12,7 @@ const RECEIVERS_MAX: usize = 16;
 
 const SILENCES_MAX: usize = 100;
 
-/// Adds a receiver, unless an earlier attempt has.
+/// Adds a receiver, unless an earlier attempt of the request has already added it.
 pub fn add_receiver(state: &State, request: &AddReceiver) -> Result<Vec<StoreAction>, Failure> {
     let AddReceiver { id, ref spec } = *request;
     if state.receiver(id).is_some() {

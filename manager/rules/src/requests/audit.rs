@@ -4,7 +4,7 @@ use crate::{Failure, validate};
 use shoal_model::cluster::audit::{AuditChange, AuditSettings};
 use shoal_model::rpc::ErrorCode;
 
-/// The most receivers that the audit log is sent to.
+/// The maximum number of audit log receivers.
 pub const RECEIVERS_MAX: usize = 4;
 
 /// Makes one change to the settings.

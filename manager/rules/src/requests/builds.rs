@@ -1,4 +1,4 @@
-//! Planning builds, from what the caller may see.
+//! Plans builds, using only the objects that the caller may see.
 
 use crate::Failure;
 use crate::cluster::platforms::plan_build;
@@ -9,7 +9,7 @@ use shoal_model::control::request::PlanBuilds;
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The most builds, platforms and services of one request, in all.
+/// The maximum total number of builds, platforms and services in one request.
 const ITEMS_MAX: usize = 2_000;
 
 /// One plan for each build of the request.
@@ -26,8 +26,8 @@ pub fn plans(
             "a plan has at most {ITEMS_MAX} builds, platforms and services"
         )));
     }
-    // Leave out the volumes that the caller does not see, or the plan would tell on which kinds of
-    // nodes they are.
+    // Leave out the volumes that the caller can't see. Otherwise the plan would reveal which kinds
+    // of nodes they are on.
     if !access.is_admin() {
         let seen = state.volumes().filter(|volume| access.sees(volume.stack()));
         let seen: BTreeSet<_> = seen.map(|volume| volume.name.as_str()).collect();

@@ -1,4 +1,4 @@
-//! Renewing a certificate ahead of its time.
+//! Renewing a certificate early.
 
 use crate::Failure;
 use shoal_model::Timestamp;
@@ -22,8 +22,8 @@ pub fn renewal(state: &State, name: &str, now: Timestamp) -> Result<Vec<StoreAct
         )));
     }
     certificate.issued.iter_mut().for_each(|issued| issued.renew_at = now);
-    // An order that fails at the CA is given up, unless its record has to be removed from
-    // DNS.
+    // An ACME order that is failing at the CA is abandoned, unless its DNS record still has to be
+    // removed.
     let is_failing = certificate.trouble.take().is_some_and(|old| old.retry_at.is_some());
     certificate
         .order

@@ -1,4 +1,4 @@
-//! Changes of the settings of the cluster, its join tokens, its unlock key and its root.
+//! Changing the cluster's settings, join tokens, unlock key and root CA.
 
 use crate::{Failure, IdSource, no_cluster, validate};
 use shoal_model::cluster::{JoinSecret, RootCa, RootRotation};
@@ -6,8 +6,8 @@ use shoal_model::control::request::UpdateCluster;
 use shoal_model::{Cluster, Timestamp};
 use shoal_store::State;
 
-/// The cluster after the request, and whether an earlier attempt has stored its spec already.
-/// `new_root` is called if the request needs a root that the user has not given.
+/// Returns the updated cluster, and whether an earlier attempt has already stored its spec.
+/// `new_root` is called if the request needs a root CA that the user has not supplied.
 pub fn updated(
     state: &State,
     mut request: UpdateCluster,
@@ -17,7 +17,8 @@ pub fn updated(
     new_root: &dyn Fn() -> Result<RootCa, Failure>,
 ) -> Result<(Cluster, bool), Failure> {
     let stored = state.cluster().ok_or_else(no_cluster)?;
-    // Only a cluster that has read labels since 0.1.0 is unreviewed, and none returns to that.
+    // Only a cluster that has had Traefik labels enabled since 0.1.0 is unreviewed. Once reviewed,
+    // a cluster stays reviewed.
     request.spec.traefik.is_reviewed |= stored.spec.traefik.is_reviewed
         || (request.spec.traefik_labels && !stored.spec.traefik_labels);
     request.spec.set_restored_at(stored.spec.restored_at());
@@ -160,14 +161,15 @@ fn rotate_root(
     }
     cluster.root_rotation = Some(RootRotation::Announcing(next));
     for former in &mut cluster.former_managers {
-        // A former manager that is still in Raft is about to get the next key with the log.
+        // A former manager that is still a Raft member is about to receive the next key through the
+        // log.
         former.is_being_shut_out =
             state.node(former.node_id).is_none_or(|node| node.manager.is_none());
     }
     Ok(())
 }
 
-/// The root whose external services must prove that they sign, before `cluster` replaces `stored`.
+/// Returns the root whose external CAs must pass a signing test before `cluster` replaces `stored`.
 pub fn root_to_try<'a>(stored: &Cluster, cluster: &'a Cluster) -> Option<&'a RootCa> {
     let changed = |root: &RootCa| {
         let before = stored

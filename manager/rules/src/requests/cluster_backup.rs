@@ -1,4 +1,4 @@
-//! The policy of the backups of the cluster's own state, and asking for a backup or a check.
+//! Setting the backup policy for the cluster's own state, and requesting a backup or a check.
 
 use crate::{Failure, validate};
 use shoal_model::control::request::SetClusterBackup;
@@ -47,7 +47,7 @@ pub fn set_policy(
     Ok(())
 }
 
-/// Asks for a backup, unless an earlier attempt has.
+/// Requests a backup, unless an earlier attempt has already done so.
 pub fn want_backup(cluster: &mut Cluster, id: OperationId, now: Timestamp) -> Result<(), Failure> {
     if cluster.backup_policy.is_none() {
         return Err(Failure::precondition(
@@ -66,7 +66,7 @@ pub fn want_backup(cluster: &mut Cluster, id: OperationId, now: Timestamp) -> Re
     Ok(())
 }
 
-/// Asks for a check and a restore test, unless an earlier attempt has.
+/// Requests a check and a restore test, unless an earlier attempt has already done so.
 pub fn want_check(cluster: &mut Cluster, id: OperationId) -> Result<(), Failure> {
     if cluster.backups.last_success.is_none() {
         return Err(Failure::precondition(

@@ -10,13 +10,13 @@ use shoal_model::{RecordedStack, ServiceSpec};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The most images of one request that registries are asked about.
+/// The maximum number of images per request that are checked with registries.
 const PROOFS_MAX: usize = 64;
 
-/// A proof, the stack that needs it, and the credentials to ask the registry with.
+/// A required proof, the stack that needs it, and the credentials for the registry query.
 pub type DueProof<'a> = (Proof, &'a str, Option<&'a str>);
 
-/// What must be confirmed before a caller who is no admin may make the request.
+/// Returns the registry checks that must pass before a non-admin caller's request is accepted.
 pub fn due_proofs<'a>(
     state: &State,
     access: &Access,
@@ -24,7 +24,7 @@ pub fn due_proofs<'a>(
 ) -> Result<BTreeSet<DueProof<'a>>, Failure> {
     let mut due = BTreeSet::new();
     for spec in new_specs(request) {
-        // The gate refuses a spec whose label is not its stack's.
+        // Admission control rejects a spec whose stack label doesn't match its stack.
         let asked = RecordedStack::asked_by(&spec.labels);
         access.require(Role::Deployer, asked).map_err(RpcError::from)?;
         let stack = asked.unwrap_or_default();
@@ -41,8 +41,8 @@ pub fn due_proofs<'a>(
     Ok(due)
 }
 
-/// The specs that the request brings into the store. A rollback returns to those that were admitted
-/// before.
+/// Returns the specs that the request adds to the store. A rollback adds none: it returns to specs
+/// that were admitted before.
 fn new_specs(request: &ControlRequest) -> Vec<&ServiceSpec> {
     fn of_items(items: &[Item]) -> Vec<&ServiceSpec> {
         let specs = items.iter().filter_map(|item| match &item.content {

@@ -1,4 +1,4 @@
-//! Removing a provider of OpenID Connect.
+//! Removing an OpenID Connect provider.
 
 use crate::Failure;
 use crate::access::login_providers::settings;

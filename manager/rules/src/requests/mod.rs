@@ -1,10 +1,10 @@
 //! Handles users' requests: pure functions that turn a view and a request into writes or a refusal.
 //!
-//! Most modules have the name of the module in the manager's `control` that calls them. That one
-//! waits, asks other servers and proposes.
+//! Most modules are named after the module in the manager's `control` that calls them. The calling
+//! module does the waiting, queries other servers, and proposes the writes.
 //!
-//! An argument `repeated` says that an earlier attempt at the request may have taken effect, so
-//! that finding this effect is a success.
+//! An argument named `repeated` means that an earlier attempt of the request may have taken effect.
+//! Finding that effect then counts as success.
 
 pub mod admission;
 pub mod alert;

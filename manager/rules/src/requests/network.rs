@@ -15,11 +15,11 @@ use shoal_store::State;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Users of a network that a refusal names before it says "and n more".
+/// How many of a network's users an error message lists before it says "and n more".
 const NAMES_MAX: usize = 3;
 
-/// The most leases that are removed in one entry with their network. That entry also needs one
-/// action for the network, and one for the cluster.
+/// The maximum number of leases that are removed in the same log entry as their network. That entry
+/// also needs one action for the network, and one for the cluster.
 const LEASES_PER_REMOVAL_MAX: usize = ACTIONS_PER_COMMAND_MAX - 2;
 
 /// Removes a network with its last leases.
@@ -106,7 +106,8 @@ fn removable(state: &State, id: NetworkId) -> Result<&Network, Failure> {
     Ok(network)
 }
 
-/// Only removed services use the network, and their nodes can report the end of their tasks.
+/// Whether only removed services use the network, and their nodes are able to report when their
+/// tasks end.
 pub fn is_emptying(state: &State, id: NetworkId) -> bool {
     let Some(network) = state.network(id) else { return false };
     let will_go =
@@ -116,7 +117,7 @@ pub fn is_emptying(state: &State, id: NetworkId) -> bool {
         && state.endpoints_in(id, network.subnets.ipv4).all(|(_, holder)| will_go(holder))
 }
 
-/// The name of the node of a task, if that node does not answer.
+/// Returns the name of a task's node, if that node is unreachable.
 fn silent_node(state: &State, holder: EndpointId) -> Option<String> {
     let EndpointId::Task(id) = holder else {
         return None;
@@ -140,7 +141,7 @@ fn names(kind: &'static str, names: impl Iterator<Item = Sentence>) -> Sentence 
     }
 }
 
-/// Refuses a node that asks about the container of another.
+/// Rejects a node's request about another node's container.
 pub fn own_container(stored: &Attachment, caller: NodeId) -> Result<(), Failure> {
     if stored.node_id == caller {
         return Ok(());
@@ -223,7 +224,8 @@ fn seed(id: ContainerId) -> u128 {
     bytes.fold(0, |seed, byte| (seed << 8) | u128::from(*byte))
 }
 
-/// The network of that name, id or unique beginning of an id, if containers may be attached to it.
+/// Looks up a network by name, id or unique id prefix, and checks that containers may be attached
+/// to it.
 fn attachable<'a>(state: &'a State, wanted: &str) -> Result<&'a Arc<Network>, Failure> {
     let by_id = || {
         let mut found = state

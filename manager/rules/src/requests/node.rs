@@ -52,8 +52,8 @@ pub fn update(
     Ok(noted.into_iter().chain([StoreAction::Update(Object::Node(Box::new(node)))]).collect())
 }
 
-/// Starts the timeout of a drain when that begins or gets another timeout. A change of the node
-/// that names no timeout leaves a running drain as it is.
+/// Starts a drain's timeout when the drain begins or its timeout is changed. A node update that
+/// specifies no timeout leaves a running drain unchanged.
 fn note_drain(stored: &Node, node: &mut Node, now: Timestamp) {
     let timeout = &mut node.spec.drain_timeout_ms;
     if node.spec.availability != Availability::Drain {
@@ -69,7 +69,7 @@ fn note_drain(stored: &Node, node: &mut Node, now: Timestamp) {
 
 /// Refuses a demoted node that asks for its own removal.
 pub fn check_remover(state: &State, id: NodeId, caller: NodeId) -> Result<(), Failure> {
-    // The caller's manager stops at the end of its demotion, and could never pass the answer on.
+    // The caller's manager stops at the end of its demotion, so it could never return the response.
     let own = state.node(id).filter(|node| node.id == caller);
     if let Some(own) = own.filter(|node| node.spec.role == NodeRole::Worker) {
         let name = own.display_name();
@@ -127,8 +127,8 @@ pub fn removal(state: &State, node: &Node, now: Timestamp, ids: &dyn IdSource) -
     actions
 }
 
-/// For how long the node's fenced tasks may run after it was declared down, or else after its
-/// removal.
+/// Returns how long the node's fenced tasks may keep running after the node was declared down, or
+/// after its removal if it was not down.
 fn fence_of(state: &State, node: &Node, now: Timestamp) -> Duration {
     if node.status.state == NodeState::Down {
         return fence_after_down(state, now.into());
@@ -175,8 +175,8 @@ fn wanted_managers(state: &State) -> usize {
     state.nodes().filter(|node| node.spec.role == NodeRole::Manager).count()
 }
 
-/// Gives up every task of a node whose fate will not be known: it is replaced, and its resources
-/// are freed.
+/// Gives up every task on a node whose outcome will never be known. Each task is replaced, and its
+/// resources are freed.
 pub fn orphan_tasks(
     state: &State,
     node_id: NodeId,
@@ -187,7 +187,7 @@ pub fn orphan_tasks(
     live.map(|task| orphan(task, now, reason)).collect()
 }
 
-/// The node whose loss is to be planned.
+/// Returns the node for which the caller wants a plan of what its loss would cause.
 pub fn node_to_lose(state: &State, id: NodeId) -> Result<&Node, Failure> {
     let node = state.node(id).ok_or_else(|| Failure::not_found("node", id))?;
     if node.is_down() {

@@ -9,7 +9,7 @@ use shoal_model::store::command::{Object, ObjectKey, StoreAction};
 use shoal_model::{Cluster, CredentialId};
 use shoal_store::State;
 
-/// Refuses a new root to a caller whose own login it would end.
+/// Rejects a new root CA if it would invalidate the caller's own login.
 pub fn check_caller(
     request: &OpenAccessPort,
     credential: Option<CredentialId>,
@@ -23,7 +23,8 @@ pub fn check_caller(
     Ok(())
 }
 
-/// Opens the port. `new_root` is called if it has no root, or the request retires that.
+/// Opens the port. `new_root` is called if the port has no root CA, or the request retires the
+/// current one.
 pub fn opening(
     state: &State,
     request: &OpenAccessPort,
@@ -32,8 +33,8 @@ pub fn opening(
     let cluster = cluster(state)?;
     let next = opened(request, cluster, new_root)?;
     port::check(state, &next)?;
-    // If a route has had the port's new name, ingress nodes know the key of its certificate, so
-    // that certificate is removed.
+    // If a route has used the port's new name, ingress nodes know the private key of that name's
+    // certificate, so the certificate is removed.
     let new_name = next.name.as_ref().filter(|name| !state.is_port_name(name.as_str()));
     let known = new_name.and_then(|name| state.certificate_by_name(name.as_str()));
     let forget = known.map(|known| StoreAction::Remove {
@@ -54,7 +55,7 @@ fn cluster(state: &State) -> Result<&Cluster, Failure> {
     Ok(state.cluster().ok_or_else(no_cluster)?)
 }
 
-/// The settings after the request. What it does not name stays.
+/// Returns the settings after the request. Settings that the request omits are unchanged.
 fn opened(
     request: &OpenAccessPort,
     cluster: &Cluster,

@@ -8,7 +8,7 @@ use shoal_model::{Service, ServiceId, Timestamp};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The named services, or without any, all that can be levelled.
+/// Returns the named services, or all services that can be rebalanced if none are named.
 pub fn chosen(state: &State, named: &[ServiceId]) -> Result<Vec<ServiceId>, Failure> {
     let obstacle = |service: &Service| {
         let updating = is_updating(service).then_some("its update has not finished");
@@ -27,9 +27,8 @@ pub fn chosen(state: &State, named: &[ServiceId]) -> Result<Vec<ServiceId>, Fail
     checked.collect()
 }
 
-/// Asks the loop to level these services.
-/// A service that is being levelled already keeps its request, so that a repeated one changes
-/// nothing.
+/// Asks the control loop to rebalance these services. A service that is already being rebalanced
+/// keeps its request, so repeating the request changes nothing.
 pub fn requests(state: &State, ids: &[ServiceId], now: Timestamp) -> Vec<StoreAction> {
     let services = ids.iter().filter_map(|id| live_service(state, *id).ok());
     let requested = services.filter(|it| it.rebalance.requested_at.is_none()).map(|service| {

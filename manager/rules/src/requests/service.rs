@@ -101,8 +101,8 @@ fn is_rolled_back(state: &State, stored: &Service) -> bool {
     let history = &stored.history;
     let stack = stored.stack().and_then(|name| state.stack_by_name(name));
     let mut versions = stack.into_iter().flat_map(|stack| stack.versions());
-    // Below feature level `V0_4`, scaling leaves no record of the rollback before it. Any return to
-    // an earlier version then counts as one.
+    // Below feature level `V0_4`, scaling erases the record of a preceding rollback. So any return
+    // to an earlier version counts as a rollback.
     let seems_so = || {
         let is_current = |it: &SpecVersion| restored(&it.spec, &stored.spec) == stored.spec;
         history.earlier.iter().any(is_current)
@@ -114,8 +114,8 @@ fn is_rolled_back(state: &State, stored: &Service) -> bool {
         || (state.feature_level() < level::V0_4 && stored.was_scaled_last() && seems_so())
 }
 
-/// Refuses a rollback that would undo the last one, because `previous` is the version that was
-/// left.
+/// Rejects a rollback that would undo the last rollback, because `previous` is the version that was
+/// rolled back.
 fn refuse_second_rollback(
     state: &State,
     stored: &Service,
@@ -132,8 +132,8 @@ fn refuse_second_rollback(
     )))
 }
 
-/// Refuses the writes of a request about single services if they add a second writer, or keep
-/// services that share data from one node. `is_strict` is as in [`UpdateService`].
+/// Rejects a request for individual services if its writes add a second writer, or prevent services
+/// that share data from running on the same node. `is_strict` is as in [`UpdateService`].
 pub fn check_data(state: &State, actions: &[StoreAction], is_strict: bool) -> Result<(), Failure> {
     written_specs(actions).try_for_each(|spec| {
         SpecChange::of(state, spec).check(is_strict)?;
@@ -142,14 +142,15 @@ pub fn check_data(state: &State, actions: &[StoreAction], is_strict: bool) -> Re
     })
 }
 
-/// Whether the rule on second writers concerns the spec.
+/// Whether the spec writes to a volume or a host path, so that the check for a second writer
+/// applies.
 pub fn is_writer(spec: &ServiceSpec) -> bool {
     spec.task.written_volumes().chain(spec.task.written_paths()).next().is_some()
 }
 
 /// What the user should know before the spec is written.
 pub fn warnings(state: &State, request: &ReviewService) -> Vec<String> {
-    // The request that follows reports what is wrong with the spec.
+    // An invalid spec is reported by the create or update request that follows.
     if validate::service(&request.spec, 0).is_err() {
         return Vec::new();
     }

@@ -1,4 +1,4 @@
-//! Staging the parts of a stack, choosing among its versions, and steering its deployment.
+//! Staging the parts of a stack, choosing among its versions, and controlling its deployment.
 
 use crate::deployment::reversal;
 use crate::task::stop_order;
@@ -21,14 +21,14 @@ use std::time::Duration;
 /// long.
 pub const EXPIRY: Duration = Duration::from_secs(600);
 
-/// Bounds on the parts of all stacks together that are not committed. Admins have twice as much, so
-/// that deployers never keep them from deploying.
+/// Limits on the uncommitted parts of all stacks together. Admins get twice as much, so that
+/// deployers can never block an admin's deployment.
 const STAGED_BYTES_MAX: u64 = 2 * STACK_BYTES_MAX;
 const STAGED_PARTS_MAX: usize = 50_000;
 
 const NAME_BYTES_MAX: usize = 63;
 
-/// Stores one piece of a version. `is_confined` says that the caller is no admin.
+/// Stores one part of a version. `is_confined` means that the caller is not an admin.
 pub fn staging(
     state: &State,
     request: &StageStack,
@@ -71,7 +71,7 @@ pub fn promotion(state: &State, name: &str, repeated: bool) -> Result<Vec<StoreA
     )))
 }
 
-/// Takes the running deployment back.
+/// Aborts the running deployment and rolls it back.
 pub fn abort(state: &State, name: &str, now: Timestamp) -> Result<Vec<StoreAction>, Failure> {
     let mut stack = find(state, name)?.clone();
     if stack.deployment.reversal.is_some() {
@@ -86,7 +86,8 @@ pub fn abort(state: &State, name: &str, now: Timestamp) -> Result<Vec<StoreActio
     Ok(vec![StoreAction::Update(Object::Stack(Box::new(stack)))])
 }
 
-/// The write that marks a completed deployment as failed; none if another has followed it.
+/// Returns the write that marks a completed deployment as failed, or none if a newer deployment
+/// exists.
 ///
 /// # Errors
 /// The stack does not exist.
@@ -107,7 +108,7 @@ pub fn failure(
     Ok(vec![StoreAction::Update(Object::Stack(Box::new(stack)))])
 }
 
-/// Removes the record of a stack. Also returns the deployments whose parts can go then.
+/// Removes a stack's record. Also returns the deployments whose parts can then be deleted.
 pub fn removal(state: &State, name: &str) -> (Vec<StoreAction>, Vec<DeploymentId>) {
     let stack = state.stack_by_name(name);
     if let Some(preview) = stack.filter(|stack| stack.expiry.is_some()) {
@@ -135,9 +136,9 @@ pub fn teardown(state: &State, name: &str) -> (Vec<StoreAction>, Vec<DeploymentI
     (vec![StoreAction::Update(Object::Stack(Box::new(stack)))], Vec::new())
 }
 
-/// The write that keeps a deployer from exchanging staged parts between the check of a version and
-/// its commit. Each of its entries that follows `staged` parts also writes the first of them, so of
-/// two such entries the later one is stale.
+/// Returns the write that stops a deployer from swapping staged parts between a version's
+/// validation and its commit. Every log entry from a deployer that follows `staged` parts also
+/// rewrites the first part. If two such entries race, the later one is therefore rejected as stale.
 pub fn seal(
     is_confined: bool,
     state: &State,
@@ -165,7 +166,7 @@ fn expired() -> Failure {
     Failure::precondition("pieces of the stack have expired: deploy again")
 }
 
-/// The answer to a repeated request whose first attempt has taken effect.
+/// Returns the response for a retried request whose first attempt has taken effect.
 pub fn committed(state: &State, name: &str, id: DeploymentId) -> Option<Deployed> {
     let version =
         state.stack_by_name(name)?.versions().find(|version| version.deployment_id == id)?;
@@ -206,14 +207,15 @@ pub fn earlier(stack: &Stack) -> impl DoubleEndedIterator<Item = &StackVersion> 
     stack.earlier.iter().filter(move |version| version.number != stack.current.number)
 }
 
-/// The number of the version whose content `version` has, through any number of rollbacks.
+/// Returns the number of the version that first had the content of `version`, following any number
+/// of rollbacks.
 fn original(stack: &Stack, version: &StackVersion) -> u64 {
     stack.versions().rev().fold(version.number, |number, other| {
         other.restores.filter(|_| other.number == number).unwrap_or(number)
     })
 }
 
-/// Whether a rollback has left the version behind, or has brought it back and runs now.
+/// Whether the version was rolled back, or was restored by a rollback and is running now.
 fn is_passed(stack: &Stack, version: &StackVersion) -> bool {
     let skips_it = |rollback: &StackVersion| {
         rollback.number > version.number && rollback.restores.is_some_and(|to| to < version.number)
@@ -223,8 +225,8 @@ fn is_passed(stack: &Stack, version: &StackVersion) -> bool {
     runs || stack.versions().any(skips_it)
 }
 
-/// The newest earlier version that completed, or else the newest that has not failed. Each further
-/// rollback goes further back, and never to what an earlier one has left.
+/// Returns the newest earlier version that completed, or else the newest that has not failed. Each
+/// further rollback goes further back, and never returns to a version that was rolled back.
 pub fn last_good(stack: &Stack) -> Result<&StackVersion, Failure> {
     let open = || earlier(stack).filter(|version| !is_passed(stack, version));
     let completed = open().rfind(|version| version.state == DeploymentState::Completed);

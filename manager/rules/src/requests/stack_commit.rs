@@ -33,15 +33,15 @@ use std::sync::Arc;
 const SERVICES_MAX: usize = 1_000;
 const ITEMS_MAX: usize = 20_000;
 
-/// Earlier versions that a stack keeps. Together they have at most [`STACK_BYTES_MAX`], and the
-/// last completed one always stays.
+/// How many earlier versions a stack keeps. Their total size is at most [`STACK_BYTES_MAX`], but
+/// the last completed version is always kept.
 const EARLIER_VERSIONS_MAX: usize = 10;
 
 /// Maximum number of errors that one refusal lists.
 const ERRORS_MAX: usize = 20;
 
-/// A copy of the store on which a version is tried. The manager's copy can run the loops
-/// afterwards, to make a plan.
+/// A copy of the store for a dry run of a version. The manager's implementation can then run the
+/// control loops on it to produce a plan.
 pub trait TrialStore {
     /// The copy as it is now.
     fn state(&self) -> &State;
@@ -49,15 +49,15 @@ pub trait TrialStore {
     /// Applies the actions as one entry.
     fn apply(&mut self, actions: Vec<StoreAction>) -> Result<(), Rejection>;
 
-    /// Has the plan report on the service, even if nothing writes it.
+    /// Includes the service in the plan, even if no action changes it.
     fn watch(&mut self, id: ServiceId);
 }
 
-/// The stack once the version counts. `request` has its id, its options, and the deployment that it
-/// follows.
+/// Returns the stack as it is once the version is committed. `request` contains the deployment's id
+/// and options, and identifies the previous deployment.
 ///
 /// # Errors
-/// Another deployment was committed since the caller read the stack, or it is being removed.
+/// Another deployment was committed since the caller read the stack, or the stack is being removed.
 pub fn next_stack(
     state: &State,
     steps: &Steps<'_>,
@@ -82,8 +82,9 @@ pub fn next_stack(
         release: release(before, request),
     };
     let mut earlier = before.map(|stack| stack.earlier.clone()).unwrap_or_default();
-    // A version that has completed stays a target for rollbacks, also if deploying it again does
-    // not complete. So its completed record is kept among the earlier ones, under the same number.
+    // A completed version remains a rollback target, even if a later deployment of the same version
+    // does not complete. So its completed record is kept among the earlier versions, under the same
+    // number.
     let last = before.map(|stack| {
         let completed = earlier.pop_if(|it| it.number == stack.current.number);
         let is_needed = stack.current.state != DeploymentState::Completed;
@@ -150,16 +151,16 @@ fn check_unchanged(
     Ok(())
 }
 
-/// A rollback has the release of the version that it restores.
+/// A rollback takes its release information from the version that it restores.
 fn release(before: Option<&Stack>, request: &DeployStack) -> Release {
     let mut versions = before.into_iter().flat_map(Stack::versions);
     let restored = versions.find(|version| Some(version.number) == request.restores);
     restored.map_or(&request.release, |version| &version.release).bounded()
 }
 
-/// Whether the same content has another effect than it had as `old`, and so needs a version of its
-/// own. A deployment hands out the data of a secret that an update has failed with, and a rollback
-/// does not.
+/// Whether the same content has a different effect than it had as `old`, and so needs a version of
+/// its own. For example, a deployment uses a secret revision with which an update has failed, but a
+/// rollback does not.
 fn acts_otherwise(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool {
     let lacks_data = |service: &Service| {
         let mut secrets = service.spec.task.container.secrets.iter();
@@ -181,7 +182,7 @@ pub fn build_log(state: &State, steps: &Steps<'_>, request: &DeployStack) -> Opt
     if request.plan || request.restores.is_some() || state.feature_level() < level::V0_2 {
         return None;
     }
-    // When the same content is deployed again, its builds have only found their steps in the cache.
+    // When the same content is deployed again, its builds were only cache hits.
     let first_log = state.stack_by_name(steps.name).and_then(|stack| {
         let mut parts = state.parts_of(stack.current.deployment_id);
         let log = parts.find_map(|part| part.item.build_log())?;
@@ -262,7 +263,8 @@ fn has_content_of(state: &State, steps: &Steps<'_>, old: &StackVersion) -> bool 
         }
         if let Content::Service(service) = &mut item.content {
             service.spec.registry_auth = None;
-            // A version from before feature level 11 lacks this, and the file implies it.
+            // Versions from before feature level 11 lack this flag, and it follows from the file
+            // anyway.
             service.is_built = false;
         }
         item.content
@@ -286,7 +288,7 @@ fn trim(earlier: &mut Vec<StackVersion>) {
     }
 }
 
-/// Takes every step of the deployment of `stack` on `copy`, without waiting for dependencies.
+/// Runs every step of the deployment of `stack` on `copy`, without waiting for dependencies.
 ///
 /// # Errors
 /// One line for each item that the store would refuse.
@@ -366,12 +368,13 @@ pub fn trial(
     Ok(outcome)
 }
 
-/// Whether a deployment that has not begun leaves this member alone.
+/// Whether a deployment that has not started yet will leave this member unchanged.
 fn is_spared(deployment: &Deployment, name: &str) -> bool {
     deployment.members.iter().any(|member| member.name == name && member.stage == Stage::Converged)
 }
 
-/// Refuses a version that adds a second writer to `before`. Its trial has ended with `after`.
+/// Rejects a version that adds a second writer. `before` and `after` are the states before and
+/// after its dry run.
 pub fn check_writers(
     before: &State,
     after: &State,
@@ -382,9 +385,9 @@ pub fn check_writers(
     SpecChange { state: before, specs, pruned: &deployment.obsolete }.check(true)
 }
 
-/// Refuses a spec that takes over the volume of a service which the version leaves out and does not
-/// prune. That is what a renamed service looks like, and both would run on the same files. A path
-/// of the host that is not known to hold data gets a warning.
+/// Rejects a spec that takes over the volume of a service that the version omits but does not
+/// prune. This happens when a service is renamed, and both services would then run on the same
+/// files. A host path that is not known to contain data gets only a warning.
 fn check_renaming(
     state: &State,
     left_out: &[ServiceId],
@@ -414,8 +417,8 @@ fn check_renaming(
     Ok(warnings)
 }
 
-/// The loop relies on this: names are unique, dependencies form no cycle, and all objects carry the
-/// stack's label.
+/// Checks what the control loop relies on: names are unique, dependencies form no cycle, and all
+/// objects have the stack's label.
 fn check_shape(steps: &Steps<'_>, version: &StackVersion) -> Result<(), Failure> {
     if version.bytes > STACK_BYTES_MAX
         || steps.items.len() > ITEMS_MAX

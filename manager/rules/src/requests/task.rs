@@ -6,7 +6,7 @@ use shoal_model::access::Access;
 use shoal_model::store::command::StoreAction;
 use shoal_store::State;
 
-/// Ends a one-off task. One that the caller does not see counts as ended.
+/// Ends a one-off task. A task that the caller can't see counts as already ended.
 pub fn one_off_removal(
     state: &State,
     id: TaskId,

@@ -1,4 +1,4 @@
-//! Removing a volume, changing its policy, and asking for its backups and checks.
+//! Removing a volume, changing its policy, and requesting its backups and checks.
 
 use crate::Failure;
 use crate::data::volumes::changes::{
@@ -99,7 +99,7 @@ pub fn policy_change(
     if !is_by_deployer {
         terms::amend(stored, &mut volume);
     }
-    // The target of an operation has staged the data in the layout and the size of the old policy.
+    // A running operation's target node has staged the data with the old policy's layout and size.
     let shape = |volume: &Volume| {
         (volume.policy.copies.is_some(), volume.wanted_layout(), volume.policy.image_size_bytes())
     };
@@ -121,8 +121,8 @@ pub fn policy_change(
     Ok(vec![update(volume)])
 }
 
-/// The volume whose policy is to change.
-/// A volume on any storage can have one writer.
+/// Returns the volume whose policy is to change. The single-writer setting is allowed for a volume
+/// on any storage.
 pub fn volume_to_change<'a>(
     state: &'a State,
     request: &UpdateVolume,
@@ -172,8 +172,8 @@ pub fn backup(
     Ok(wanted.collect())
 }
 
-/// The actions that give up the volume's check, and its backup together with those that were begun
-/// with it.
+/// Returns the actions that cancel the volume's check and its backup, along with the backups that
+/// were started together with it.
 pub(crate) fn backup_cancellation(
     state: &State,
     volume: &Volume,
@@ -198,7 +198,7 @@ pub(crate) fn backup_cancellation(
     along.chain([volume]).filter_map(cancel).collect()
 }
 
-/// The volume, if its data is Shoal's to copy and to replace.
+/// Returns the volume, if Shoal manages its data and so may copy and replace it.
 pub fn local_volume(state: &State, id: VolumeId) -> Result<&Volume, Failure> {
     let volume = state.volume(id).ok_or_else(|| Failure::not_found("volume", id))?;
     if volume.has_local_data() {

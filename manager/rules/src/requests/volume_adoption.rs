@@ -1,5 +1,5 @@
-//! The operator's decisions when the disks contradict the cluster's records: which data the volume
-//! should use, and which node is off.
+//! The operator's decisions when the disks contradict the cluster's records: which data a volume
+//! should use, and which node is powered off.
 
 use super::volume::local_volume;
 use super::volume_data::{ReplaceError, begin, check_holder, check_markers, has_begun};
@@ -17,7 +17,7 @@ use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume};
 use shoal_store::{State, holds_node};
 use std::collections::BTreeSet;
 
-/// The longest path that Linux takes.
+/// The maximum path length on Linux.
 const PATH_BYTES_MAX: usize = 4_096;
 
 /// Why data can't be adopted as a volume.
@@ -169,8 +169,8 @@ fn creation(
     Ok(StoreAction::Create(Object::Volume(Box::new(volume))))
 }
 
-/// The data of `mate` on the node that belongs with the `adopted` data. `None`: the mate is right
-/// as it is.
+/// Returns the data of the volume `mate` on this node that matches the `adopted` data. `None` if
+/// `mate` needs no change.
 fn data_beside(
     state: &State,
     (volume, adopted): (&Volume, &LocalData),
@@ -198,8 +198,8 @@ fn data_beside(
     }
 }
 
-/// The name under which the node has set the data of `mate` aside in the same operation as the
-/// `adopted` data.
+/// Returns the name under which the node retained the data of `mate`, in the same operation that
+/// retained the `adopted` data.
 fn set_aside_with(
     volume: &Volume,
     adopted: &LocalData,
@@ -213,11 +213,11 @@ fn set_aside_with(
     others.find(|former| former.replaced_at == Some(at))?.retained_as.clone()
 }
 
-/// Takes the word of the user that a node is off: no volume waits for its report, and its fenced
-/// tasks are replaced without the wait for their fence.
+/// Accepts the user's declaration that a node is powered off. No volume then waits for the node's
+/// report, and its fenced tasks are replaced without waiting for their fence.
 ///
-/// As with `--node-is-off`, silence is enough. After a recovery, a silent node takes half a minute
-/// to count as down.
+/// As with `--node-is-off`, the node only has to be unreachable. After a recovery, an unreachable
+/// node takes half a minute to count as down.
 pub fn declaration(state: &State, id: NodeId, now: Timestamp) -> Result<Vec<StoreAction>, Failure> {
     let mut node = Node::clone(state.node(id).ok_or_else(|| Failure::not_found("node", id))?);
     if state.ready_node(id).is_some() {
@@ -232,6 +232,6 @@ pub fn declaration(state: &State, id: NodeId, now: Timestamp) -> Result<Vec<Stor
         .tasks_by_node(id)
         .filter(|task| holds_node(task) && task.on_partition == OnPartition::Stop)
         .map(|task| orphan(task, now, "its node was declared off"));
-    // Tasks that don't fit into the entry wait for their fence.
+    // Tasks that don't fit into the log entry wait for their fence as usual.
     Ok(report.into_iter().chain(fenced).take(ACTIONS_PER_COMMAND_MAX).collect())
 }

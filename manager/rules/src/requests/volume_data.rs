@@ -139,7 +139,7 @@ pub fn replacement(
     all.map(|member| begun(member, operation(id_of(member), source.clone(), target, now))).collect()
 }
 
-/// The action that begins an operation on a volume that is free for it.
+/// Returns the action that starts an operation on a volume, which must be free for a new operation.
 pub(super) fn begin(
     state: &State,
     volume: &Volume,
@@ -183,8 +183,8 @@ pub(super) fn check_markers(
     Err(ReplaceError::NewerData { reason: warning.reason, fix: warning.fix, or })
 }
 
-/// Checks that an operation can begin on the volume. A switch can't be undone, so a new operation
-/// may replace one that never finishes.
+/// Checks that an operation can start on the volume. An operation that has switched to the new data
+/// can't be cancelled, so a new operation may replace it in case it never finishes.
 pub(super) fn check_free(state: &State, volume: &Volume) -> Result<(), Failure> {
     let is_stuck = volume.status.problem.is_some() || state.ready_node(volume.node_id).is_none();
     let has_switched = volume
@@ -332,7 +332,7 @@ fn choose_target(
     })
 }
 
-/// Gives up the operation of the volume, unless that has made its switch.
+/// Cancels the volume's operation, unless it has already switched to the new data.
 pub fn cancellation(volume: &Volume, now: Timestamp) -> Result<StoreAction, Failure> {
     let name = &volume.name;
     let Some(operation) = &volume.status.operation else {
@@ -352,7 +352,8 @@ pub fn cancellation(volume: &Volume, now: Timestamp) -> Result<StoreAction, Fail
     Ok(update(volume))
 }
 
-/// Notes that the user has seen the failover of the volume and of those that went with it.
+/// Records that the user has acknowledged the failover of the volume, and of the volumes that
+/// failed over with it.
 pub fn acknowledgement(state: &State, volume: &Volume) -> Vec<StoreAction> {
     let time = |member: &Volume| member.status.unseen_failover.as_ref().map(|failover| failover.at);
     let all = mates(state, volume).into_iter().chain([volume]);
@@ -365,7 +366,8 @@ pub fn acknowledgement(state: &State, volume: &Volume) -> Vec<StoreAction> {
     .collect()
 }
 
-/// The actions that make the volume. It takes the place of one whose first restore has failed.
+/// Returns the actions that create the volume. It replaces an existing volume whose first restore
+/// has failed.
 pub fn creation(
     state: &State,
     request: &RestoreNewVolume,
@@ -382,7 +384,7 @@ pub fn creation(
         volume.epoch == 1 && volume.status.awaits_data && volume.status.operation.is_none()
     };
     let (failed, others): (Vec<&Volume>, Vec<&Volume>) = named.partition(has_failed);
-    // Volumes of one name from several nodes come back side by side.
+    // Volumes with the same name from several nodes are restored side by side.
     let is_sibling =
         |volume: &Volume| restored_from(volume).is_some_and(|from| Some(from) != choice.volume_id);
     if let Some(other) =
@@ -421,7 +423,7 @@ pub fn creation(
     Ok(removals.chain([StoreAction::Create(Object::Volume(Box::new(volume)))]).collect())
 }
 
-/// The volume whose backup this one has got, or is getting.
+/// Returns the volume from whose backup this volume was, or is being, restored.
 fn restored_from(volume: &Volume) -> Option<VolumeId> {
     let last = volume.status.last_operation.as_ref().map(|operation| &operation.source);
     match volume.status.operation.as_ref().map(|operation| &operation.source).or(last)? {

@@ -1,4 +1,4 @@
-//! Beginning the restores that a request asks for, and restore tests.
+//! Starting restores and restore tests.
 
 use super::volume::local_volume;
 use super::volume_data::{check_markers, creation, replacement};
@@ -51,8 +51,8 @@ pub fn check(state: &State, request: &RestoreVolumes) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The volumes that the request is about, or else the lists that their plans need. Nothing begins
-/// before all lists are there.
+/// Returns the volumes that the request covers, or else the listings that are still needed to plan
+/// their restores. No restore starts until all listings are available.
 pub fn wanted(planner: Planner<'_>) -> Result<Result<Vec<NamedVolume>, Vec<ListKey>>, Failure> {
     let Planner { state, request, .. } = planner;
     let members = match &request.goal {
@@ -106,7 +106,8 @@ fn plan<'a>(
     })
 }
 
-/// Decides about one volume and its group. A refusal leaves the other volumes of the request alone.
+/// Plans the restore of one volume and its group. A rejection doesn't affect the request's other
+/// volumes.
 pub fn decide(
     leader: Leader<'_>,
     state: &State,
@@ -206,8 +207,8 @@ fn settled(state: &State, request: &RestoreVolumes, target: Member<'_>) -> Optio
     (!target.is_lost(state)).then(|| Outcome { decisions: Vec::new(), notes: vec![note] })
 }
 
-/// The ids of the operation and of the volume. They follow from the request, so that it can be
-/// repeated.
+/// Returns the operation id and the volume id. Both are derived from the request, so that it can be
+/// retried.
 fn ids(request: &RestoreVolumes, plan: &Plan<'_>, part: &Part<'_>) -> (OperationId, VolumeId) {
     let name = part.member.name;
     let is_asked_for = request.goal != Goal::All
@@ -269,7 +270,7 @@ fn begin(
     Ok(actions)
 }
 
-/// The notes about tasks that the begun restores leave without a node.
+/// Returns notes about tasks that have no eligible node because of the restores that were started.
 pub fn stranded(state: &State, decisions: &[Decision]) -> Vec<String> {
     let begun = decisions.iter().filter_map(|decision| match decision {
         Decision::Begun { volume_id, .. } => state.volume(*volume_id),

@@ -8,8 +8,8 @@ use shoal_model::store::command::StoreAction;
 use shoal_model::{Service, ServiceSpec, TaskState, Timestamp};
 use shoal_store::State;
 
-/// The status of a service whose new `spec` is tried on `percent` of the requests. A canary that it
-/// has already gets the new spec and share, and is still compared with the same stable version.
+/// Returns the status of a service whose new `spec` is tried on `percent` of the requests. An
+/// existing canary gets the new spec and share, and is still compared with the same stable version.
 pub(crate) fn status(
     state: &State,
     stored: &Service,
@@ -89,12 +89,12 @@ fn obstacle(stable: &ServiceSpec, new: &ServiceSpec) -> Option<&'static str> {
     rules.into_iter().find_map(|(applies, why)| applies.then_some(why))
 }
 
-/// Checks an ordinary update or rollback against the service's canary, and returns the ends of the
-/// canary's tasks if `spec` returns to the stable version. They must end in the same entry, or they
-/// would get the traffic of the virtual IP for a moment.
+/// Checks an ordinary update or rollback against the service's canary. If `spec` returns to the
+/// stable version, returns the actions that stop the canary's tasks. Those must be in the same log
+/// entry, or the tasks would briefly receive traffic through the virtual IP.
 ///
-/// Any other spec for the tasks is refused, because it would carry the untried changes to all of
-/// them.
+/// Any other task spec is rejected, because it would roll the canary's untested changes out to all
+/// tasks.
 pub(crate) fn ended_by(
     state: &State,
     stored: &Service,
@@ -111,7 +111,7 @@ pub(crate) fn ended_by(
     Ok(task_ends(state, stored))
 }
 
-/// The ends of the tasks of the service's canary, if it has one.
+/// Returns the actions that stop the tasks of the service's canary, if it has one.
 pub(crate) fn task_ends(state: &State, stored: &Service) -> Vec<StoreAction> {
     let tasks = state.tasks_by_service(stored.id);
     let wanted = tasks.filter(|task| stored.is_canary(task) && task.desired <= TaskState::Running);
@@ -119,7 +119,7 @@ pub(crate) fn task_ends(state: &State, stored: &Service) -> Vec<StoreAction> {
     wanted.map(|task| StoreAction::SetDesired { task_id: task.id, desired }).collect()
 }
 
-/// The refusal of what must wait for the end of a canary.
+/// Returns the error for a change that must wait until the canary is promoted or aborted.
 pub(crate) fn undecided(service: &Service) -> Failure {
     let name = &service.spec.name;
     Failure::precondition(format!(

@@ -1,5 +1,5 @@
-//! The changes of a service: what creating, updating, rolling back and removing it write, and when
-//! they are refused.
+//! The writes that create, update, roll back and remove a service, and the checks that can reject
+//! them.
 
 pub(crate) mod canary;
 pub mod network;
@@ -80,7 +80,7 @@ pub fn update(
     if rollback && (replaces || stored.unfinished_update().is_none()) {
         mark_rollback(&mut service);
     } else if !rollback && is_forced && service.spec.schedule.is_some() {
-        // A forced update runs a scheduled job, because Docker's client has no other way to ask for
+        // A forced update runs a scheduled job, because the Docker CLI has no other way to request
         // a run.
         let request = service.spec.task.force_update;
         request_run(&mut service, request, now)?;
@@ -91,7 +91,7 @@ pub fn update(
     Ok(actions)
 }
 
-/// Works like [`update`], but holds the update at a canary that gets `percent` of the requests.
+/// Like [`update`], but pauses the update at a canary that gets `percent` of the requests.
 pub fn try_out(
     state: &State,
     stored: &Service,
@@ -109,8 +109,9 @@ pub fn try_out(
     Ok(actions)
 }
 
-/// The actions that take a service back to `spec` together with its stack. `rollout` is what its
-/// history then says of the version that it leaves, so that no later rollback returns to that one.
+/// Returns the actions that roll a service back to `spec` together with its stack. `rollout` is
+/// recorded in the history as the outcome of the abandoned version, so that no later rollback
+/// returns to it.
 pub(crate) fn take_back(
     state: &State,
     stored: &Service,
@@ -141,9 +142,9 @@ pub(crate) fn take_back(
     Ok(actions)
 }
 
-/// Refuses a name that another stack's `forward-auth` waits for. A deployer's route may name a
-/// service of its stack that does not exist yet, and whoever took that name from outside of the
-/// stack would answer the route's clients.
+/// Rejects a name that another stack's `forward-auth` refers to. A deployer's route may refer to a
+/// service in its stack that does not exist yet. Anyone who created a service with that name
+/// outside the stack could then respond to the route's clients.
 fn refuse_awaited_name(state: &State, stack: Option<&str>, name: &str) -> Result<(), Failure> {
     // Below feature level `V0_2` there are neither deployers nor exceptions.
     let ends = name.match_indices('_').filter(|_| state.feature_level() >= level::V0_2);
@@ -182,7 +183,7 @@ fn check_update(state: &State, stored: &Service, spec: &ServiceSpec) -> Result<(
     Ok(())
 }
 
-/// Adds a run of a scheduled job, which the orchestrator begins.
+/// Requests a run of a scheduled job. The orchestrator starts it.
 pub(crate) fn request_run(
     service: &mut Service,
     request: u64,
@@ -256,15 +257,17 @@ pub fn creation(
     Ok(actions)
 }
 
-/// The spec with a revision for each secret. Those of `before` stay, so that scaling does not undo
-/// a rollback. A new run of a one-off job takes the newest. So do `--force` and a changed cron job,
-/// unless a job or an update has failed with it. An autoscaled service keeps its replicas.
+/// Returns the spec with each secret pinned to a revision. The revisions in `before` are kept, so
+/// that scaling does not undo a rollback. A new run of a one-off job gets the newest revision. So
+/// do `--force` and a changed cron job, unless a job or an update has failed with that revision. An
+/// autoscaled service keeps its replica count.
 pub fn pinned(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> ServiceSpec {
     let pin = |kept: Option<&ServiceSpec>| {
         let mut spec = spec.clone();
         spec.keep_autoscaled_replicas(before);
-        // Below feature level `V0_2` the store would drop the marks of which update settings were
-        // stated, and the same spec would then look new each time. So they are dropped here.
+        // Below feature level `V0_2` the store would drop the flags that say which update settings
+        // were set explicitly, and the same spec would then look new each time. So the flags are
+        // dropped here.
         if state.feature_level() < level::V0_2 {
             (spec.update, spec.rollback) = (spec.update.unstated(), spec.rollback.unstated());
         }
@@ -284,7 +287,7 @@ pub fn pinned(state: &State, spec: &ServiceSpec, before: Option<&ServiceSpec>) -
             new.zone.clone_from(&old.zone);
         }
         for used in &mut spec.task.container.secrets {
-            // A request names the secret of a variable only by its name.
+            // A request identifies a variable's secret only by name.
             if used.is_variable
                 && let Some(secret) = state.secret_by_name(used.kind, &used.name)
             {
@@ -397,8 +400,8 @@ fn refuse_taken_name(state: &State, id: ServiceId, name: &str) -> Result<(), Fai
     }
 }
 
-/// The spec `old` of an earlier version, as the service gets it back. A secret returns to its old
-/// revision only if the data of that is kept.
+/// Returns the spec `old` of an earlier version, adjusted for a rollback. A secret returns to its
+/// old revision only if that revision's data is still stored.
 pub(crate) fn revived(state: &State, stored: &Service, old: &ServiceSpec) -> ServiceSpec {
     let mut spec = pinned(state, old, Some(&stored.spec));
     for (used, then) in spec.task.container.secrets.iter_mut().zip(&old.task.container.secrets) {
@@ -465,21 +468,22 @@ fn replaces_tasks(old: &ServiceSpec, new: &ServiceSpec) -> bool {
         || (new.job.is_some() && old.mode != new.mode)
 }
 
-/// The service with its new spec. The count of task versions moves only when tasks are replaced.
+/// Returns the service with its new spec. The task version counter is incremented only when tasks
+/// are replaced.
 pub(crate) fn changed(stored: &Service, spec: ServiceSpec, now: Timestamp) -> Service {
     let replaces = replaces_tasks(&stored.spec, &spec);
     with_spec(stored, spec, replaces, now)
 }
 
-/// `replaces` says whether the running tasks are out of date. Those of a scheduled job end as they
-/// are.
+/// `replaces` says whether the running tasks are out of date. A scheduled job's running tasks
+/// finish with their old spec.
 fn with_spec(stored: &Service, spec: ServiceSpec, replaces: bool, now: Timestamp) -> Service {
     let replaces_tasks = spec.schedule.is_none() && replaces;
     let mut service = stored.clone();
     let [old_times, new_times] = [&stored.spec, &spec]
         .map(|it| it.schedule.as_ref().map(|schedule| (&schedule.times, &schedule.zone.name)));
     if old_times != new_times {
-        // The past times of a new schedule were not missed.
+        // A new schedule's past times don't count as missed runs.
         service.runs.handled_until = service.runs.handled_until.max(now);
     }
     if stored.spec != spec {

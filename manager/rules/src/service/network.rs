@@ -1,4 +1,4 @@
-//! What creating and removing a network write, and when a new one is refused.
+//! The writes that create and remove a network, and the checks that can reject a new one.
 
 use crate::{Failure, allocator, no_cluster, validate};
 use shoal_model::network::NetworkSpec;
@@ -44,7 +44,7 @@ pub fn creation(
     Ok(vec![StoreAction::Create(Object::Network(Box::new(network)))])
 }
 
-/// The removals of the leases of a network in which nothing has an address any more.
+/// Returns the actions that remove the leases of a network in which no address is in use any more.
 pub(crate) fn idle_leases<'a>(
     state: &'a State,
     network: &Network,

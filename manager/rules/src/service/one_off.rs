@@ -1,9 +1,9 @@
-//! One-off tasks: what they take from their service, and when they are over.
+//! One-off tasks: what they inherit from their service, and when they are cleaned up.
 //!
-//! The store keeps them out of the index of a service's tasks, so no other rule takes one for a
-//! replica. `store::writers` keeps them from being a second writer. The shim of a running one ends
-//! it when its client has gone, so the leader only has to clear away those that have ended or were
-//! never started.
+//! The store keeps one-off tasks out of the index of a service's tasks, so no other rule mistakes
+//! one for a replica. `store::writers` prevents them from becoming a second writer. A running
+//! task's shim ends it when its client disconnects, so the leader only has to clean up tasks that
+//! have ended or were never started.
 
 use super::live_service;
 use crate::orchestrator::rollback;
@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One-off tasks of the whole cluster at a time.
+/// The maximum number of concurrent one-off tasks in the cluster.
 const ONE_OFFS_MAX: usize = 256;
 
 /// How long a task waits for a node, for its client to start it, or for its client to read why it
@@ -85,14 +85,14 @@ pub fn creation(
 /// The service as it would be if its tasks ran the command.
 fn as_run(state: &State, stored: &Service, wanted: &OneOffSpec) -> Service {
     let mut service = stored.clone();
-    // A script that names the service must not run in an untried version.
+    // A script that specifies only the service must not run in an untested canary version.
     if let Some((canary, stable)) = stored.canary().zip(stored.stable_spec()) {
         service.spec = stable;
         service.spec_version = canary.stable_version;
     }
     let own = service.spec.task.clone();
     let container = &mut service.spec.task.container;
-    // A job chooses its data anew for each run.
+    // A job chooses its secrets' revisions again for each run.
     for used in container.secrets.iter_mut().filter(|_| stored.spec.job.is_some()) {
         used.revision = rollback::revision_for_run(state, used);
     }
@@ -143,8 +143,9 @@ fn without_duties(mut spec: TaskSpec) -> TaskSpec {
     spec.restart = RestartPolicy { condition: RestartCondition::None, ..RestartPolicy::default() };
     spec.placement.max_replicas_per_node = 0;
     spec.resources.reservations = Resources::default();
-    // Process 1 ignores the signals that it has no handler for, Ctrl-C among them. A `false` in the
-    // spec says nothing, because Docker's client writes it into every service.
+    // Process 1 ignores signals that it has no handler for, including Ctrl-C, so always use an
+    // init. A `false` in the spec is not the user's choice, because the Docker CLI writes it into
+    // every service.
     spec.container.init = Some(true);
     // The output is for the client alone. It may be a whole database, or show a secret.
     spec.log_driver = Some(LogDriver { name: "none".to_owned(), options: BTreeMap::new() });
@@ -177,8 +178,8 @@ fn slot(state: &State, service: &Service, request: &CreateOneOff) -> Result<u64,
     }
 }
 
-/// The node that has the slot's files, where the scheduler would not know it. It knows only the
-/// volumes of numbered slots, and their binds that have a rule.
+/// Returns the node that has the slot's files, in the cases that the scheduler doesn't cover. The
+/// scheduler knows only the volumes of numbered slots, and their bind mounts that have a rule.
 fn node_of_data(state: &State, service: &Service, slot: u64) -> Option<NodeId> {
     let spec = &service.spec.task;
     let has_volumes = spec.named_volumes().next().is_some();
@@ -197,8 +198,8 @@ fn node_of_data(state: &State, service: &Service, slot: u64) -> Option<NodeId> {
     last.max_by_key(|task| (holds_node(task), task.meta.created_at, task.id))?.node_id
 }
 
-/// Ends the one-off tasks that nobody waits for, and deletes those that have ended. `down_for`
-/// gives how long each node that is down has been known to be.
+/// Ends the one-off tasks that no client is waiting for, and deletes those that have ended.
+/// `down_for` says how long each down node has been known to be down.
 pub fn clean_up(state: &State, now: Moment, down_for: &BTreeMap<NodeId, Duration>) -> Pass {
     let mut pass = Pass::default();
     for task in state.one_offs() {
@@ -228,14 +229,14 @@ pub fn clean_up(state: &State, now: Moment, down_for: &BTreeMap<NodeId, Duration
     pass
 }
 
-/// How long the task may stay as it is. `None`: its command runs or its image is being pulled,
-/// however long that takes.
+/// Returns how much longer the task may stay in its current state. `None` while its command is
+/// running or its image is being pulled, which have no time limit.
 fn time_left(state: &State, task: &Task, now: Moment) -> Option<Duration> {
     let status = &task.status;
     let is_unwanted = task.desired > TaskState::Running
         || status.state == TaskState::Orphaned
         || state.service(task.service_id).is_none_or(|service| service.pending_delete);
-    // A node replaces a container that it has fenced itself. Nobody would start the new one.
+    // A node replaces a container that it has fenced. No client would start the replacement.
     let has_run = status.restarts > 0 || (status.state.is_terminal() && !status.exits.is_empty());
     if is_unwanted || has_run {
         return Some(Duration::ZERO);
@@ -246,8 +247,8 @@ fn time_left(state: &State, task: &Task, now: Moment) -> Option<Duration> {
     (!is_busy).then(|| WAIT_MAX.saturating_sub(now.age(task.meta.updated_at)))
 }
 
-/// Handles a task whose node has been down for `silence`. Its client is cut off long before it is
-/// given up.
+/// Handles a task whose node has been down for `silence`. The task's client is disconnected long
+/// before the task is given up.
 fn give_up(state: &State, task: &Task, now: Moment, silence: Duration, pass: &mut Pass) {
     let fence = longest_fence_timeout(state, now);
     let left = WAIT_MAX.max(fence + fencing::MARGIN).saturating_sub(silence);

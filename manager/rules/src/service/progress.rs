@@ -17,7 +17,8 @@ use shoal_store::{State, holds_node};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// All tasks must stay as they are for this long, because a program that can't run ends at once.
+/// How long all tasks must stay unchanged before the service has converged. A program that can't
+/// run exits immediately, so a short time is enough.
 pub(crate) const STABLE_FOR: Duration = Duration::from_secs(1);
 
 /// How far the service is from its spec.
@@ -27,7 +28,7 @@ pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
     }
     let is_job = service.spec.job.is_some();
     let tasks = state.tasks_by_service(service.id).map(|task| &**task);
-    // Nobody who waits for the service needs to wait for a move.
+    // A caller that waits for the service to converge doesn't need to wait for a move.
     let on_trial = state.move_on_trial(service).map(|it| it.new);
     let wanted: Vec<&Task> = tasks
         .filter(|task| task.desired == TaskState::Running || task.is_spent(service.spec_version))
@@ -54,8 +55,8 @@ pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
         _ if wanted.len() as u64 == desired && wanted.iter().all(has_arrived) => {
             final_phase(state, service, &wanted, now.wall)
         }
-        // Outside of an update there is nothing to roll back to. The task runs on, but nobody
-        // should wait for it.
+        // Outside an update there is nothing to roll back to. The task keeps running, but callers
+        // should stop waiting for it.
         _ => {
             let missed = wanted.iter().find_map(|task| missed_port(state, service, task, now));
             missed.map_or(Phase::Converging, Phase::Failed)
@@ -86,8 +87,8 @@ pub fn of(state: &State, service: &Service, now: Moment) -> ServiceProgress {
     }
 }
 
-/// When the service was last given a spec, or its stack was last deployed. What happened before is
-/// no news to a user who waits for that change.
+/// Returns when the service's spec was last set, or its stack was last deployed. Earlier events are
+/// irrelevant to a user who is waiting for that change.
 pub fn changed_at(state: &State, service: &Service) -> Timestamp {
     let stack = service.stack().and_then(|name| state.stack_by_name(name));
     let deployed = stack.map(|stack| stack.deployment.started_at);
@@ -142,9 +143,9 @@ pub fn versions(
     vec![old, new]
 }
 
-/// Why the canary has failed: one of its tasks has crashed or was rejected, and not all of them
-/// have served since for a whole monitor window. It is started again all the same, but nobody
-/// should wait for it.
+/// Returns why the canary has failed: one of its tasks has crashed or was rejected, and its tasks
+/// have not all served for a whole monitor window since. The task is still restarted, but callers
+/// should stop waiting for it.
 fn canary_failure(state: &State, service: &Service, now: Timestamp) -> Option<String> {
     service.canary()?;
     let own = || {
@@ -165,7 +166,7 @@ fn canary_failure(state: &State, service: &Service, now: Timestamp) -> Option<St
             .map(|exit| format!("exit code {}", exit.exit_code)),
     })?;
     let stack = service.spec.labels.get(STACK_LABEL).and_then(|name| state.stack_by_name(name));
-    // The canary of a whole stack is aborted without the user.
+    // The canary of a whole stack is aborted automatically.
     if stack.is_some_and(|stack| stack.undecided_canary().is_some()) {
         return Some(format!("the canary has failed ({why})"));
     }
@@ -189,7 +190,7 @@ fn final_phase(state: &State, service: &Service, wanted: &[&Task], now: Timestam
     let is_standby = |task: &Task| task.desired == TaskState::Ready;
     // The next run of a global job has no task on a node until the last run has stopped there.
     let is_of_last_run = |task: &Task| task.of_job && task.spec_version < service.spec_version;
-    // Whoever scales to zero may go on to copy the data, so the last task has to have stopped.
+    // A user who scales to zero may copy the data next, so the last task must have stopped.
     let is_awaited = |task: &Task| {
         let is_node_up =
             task.node_id.and_then(|id| state.node(id)).is_some_and(|node| !node.is_down());
@@ -210,7 +211,8 @@ fn final_phase(state: &State, service: &Service, wanted: &[&Task], now: Timestam
         };
         return Phase::Failed(format!("{lost} of {all} tasks failed: {why}"));
     }
-    // A time far ahead is from before the clock was set back, and must not make anybody wait.
+    // A timestamp far in the future was written before the clock was set back, and must not delay
+    // convergence.
     let is_fresh = |at: Timestamp| now.since(at).max(at.since(now)) < STABLE_FOR;
     let changes = wanted.iter().map(|task| match task.status.proof {
         Proof::None => task.meta.updated_at,
@@ -236,8 +238,8 @@ fn is_at_rest(state: &State, service: &Service, wall: Timestamp) -> bool {
     plan_service(state, service, now, LeaderMemory::NONE, &UnusedIds).actions.is_empty()
 }
 
-/// The last failure or crash among the service's tasks. A container that its node's reboot has
-/// ended has not failed.
+/// Returns the last failure or crash among the service's tasks. A container that was ended by its
+/// node's reboot doesn't count.
 fn last_failure(state: &State, service: &Service) -> Option<TaskFailure> {
     let failures = state.tasks_by_service(service.id).filter_map(|task| {
         if task.status.state == TaskState::Failed {

@@ -1,5 +1,5 @@
-//! The changes of a secret or a config, and what a new revision does to the services and volumes
-//! that use it.
+//! Changes to a secret or a config, and how a new revision affects the services and volumes that
+//! use it.
 
 use crate::data::volumes::changes;
 use crate::{Failure, service, validate};
@@ -103,8 +103,8 @@ pub fn creation(state: &State, request: &CreateSecret) -> Result<Vec<StoreAction
     }
 }
 
-/// The actions that give a secret its spec, and `data` as a new revision. That rolls its users,
-/// except for those that are spared.
+/// Returns the actions that update a secret's spec and add `data` as a new revision. This starts a
+/// rolling update of the services that use the secret, except those that are exempted.
 pub fn replacement(
     state: &State,
     stored: &Secret,
@@ -135,7 +135,7 @@ pub fn replacement(
         }
         trim_histories(&mut services, &secret);
     }
-    // Services first: the store checks that none of them is left behind.
+    // Write the services first: the store checks that none of them is left on the old revision.
     let services = services.into_iter().map(|service| Object::Service(Box::new(service)));
     let objects = services.chain([Object::Secret(Box::new(secret))]);
     let mut actions: Vec<_> = objects.map(StoreAction::Update).collect();
@@ -160,15 +160,16 @@ fn without_proofs<'a>(state: &'a State, secret: &'a str) -> impl Iterator<Item =
     })
 }
 
-/// The users of the secret that need new tasks for it, updated to its newest revision. A job gets
-/// it when the user runs the job again. Those that are spared are written back as they are.
+/// Returns the services that need new tasks to get the secret's newest revision, updated to that
+/// revision. A job gets the revision when the user runs it again. Exempted services are written
+/// back unchanged.
 fn rolled(
     state: &State,
     secret: &Secret,
     is_spared: &dyn Fn(&Service) -> bool,
     now: Timestamp,
 ) -> Vec<Service> {
-    // No running process can be given a new variable.
+    // A running process can't be given a new environment variable.
     let needs_new_tasks = |user: &Service| {
         secret.spec.on_change == OnChange::Restart || user.spec.task.has_variable_of(secret.id)
     };
@@ -191,8 +192,8 @@ fn rolled(
     updated.collect()
 }
 
-/// The services forget their oldest versions until the update fits into a command, or none is left
-/// to forget.
+/// Drops the oldest versions from the services' histories until the update fits into one command,
+/// or the histories are empty.
 fn trim_histories(services: &mut [Service], secret: &Secret) {
     let taken = codec::encode(secret).map_or(0, |bytes| bytes.len());
     let capacity = UPDATE_BYTES_MAX.saturating_sub(taken);
@@ -203,7 +204,8 @@ fn trim_histories(services: &mut [Service], secret: &Secret) {
     }
 }
 
-/// The revisions that a wanted task, a service or its rollback gets once `updated` is in the store.
+/// Returns the revisions that a wanted task, a service or a service's rollback still needs once
+/// `updated` is stored.
 fn needed_revisions(state: &State, secret: &Secret, updated: &[Service]) -> BTreeSet<u64> {
     let services = state
         .services()

@@ -1,7 +1,7 @@
 //! The published ports that a new task must open before it is ready.
 //!
-//! A published port such as a debugger's may never be opened. So a task waits only for the
-//! ports that the task which it replaces is known to listen on. See docs/reference/updates.md.
+//! Some published ports, such as a debugger's, may never be opened. So a task waits only for the
+//! ports that its predecessor is known to listen on. See docs/reference/updates.md.
 
 use crate::task::{in_rotation, is_lost};
 use shoal_model::cluster::level;
@@ -10,8 +10,8 @@ use shoal_model::{Service, Task, TaskState};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The longest wait of a task that is moved, while the old one serves. It is well below the time
-/// after which a drain stops the old task.
+/// The maximum wait for the ports of a moved task while the old task is serving. It is well below
+/// the time after which a drain stops the old task.
 const MOVE_LIMIT_MS: u64 = 300_000;
 /// The longest wait in a rollback, and in a move during which the old task does not serve.
 const SHORT_LIMIT_MS: u64 = 60_000;
@@ -36,8 +36,9 @@ pub(crate) fn awaited_ports(state: &State, service: &Service, new: &Task) -> Opt
     })?;
     let old_stays = in_slot.is_some() && in_rotation(state, old) && service.starts_first();
     let is_rollback = service.update_status.as_ref().is_some_and(|it| it.state.is_rollback());
-    // An update fails if its version never listens. Every other wait ends, because nothing could
-    // follow its failure, and the old task may have opened a port that this one never will.
+    // An update fails if its version never opens the ports. Every other wait just times out,
+    // because a failure would have no fallback, and the old task may have opened a port that the
+    // new one never will.
     let limit_ms = match (old_stays, is_older(old)) {
         (_, true) if !is_rollback && (old_stays || new.monitor_ns.is_some()) => None,
         (true, false) => Some(MOVE_LIMIT_MS),
@@ -49,7 +50,7 @@ pub(crate) fn awaited_ports(state: &State, service: &Service, new: &Task) -> Opt
     (!ports.is_empty()).then_some(AwaitedPorts { ports, needs_all: old_stays, limit_ms })
 }
 
-/// The targets of `new` that `old` listens on, or whose published port `old` serves.
+/// Returns the target ports of `new` that `old` listens on, or whose published port `old` serves.
 fn counterparts(old: &Task, new: &Task) -> Vec<u16> {
     let listening = BTreeSet::from_iter(&old.status.listening_ports);
     let served = old.ingress_tcp_ports().filter(|port| listening.contains(&port.target));

@@ -2,9 +2,9 @@
 //! docs/reference/capacity.md.
 //!
 //! There is one rule: a node has capacity if its [`spare`] memory covers the service's [`need`].
-//! Both are estimates from [`State::readings`], in bytes. So they choose among nodes and among
-//! orders of steps, and never keep a service from running. A node that was not measured has
-//! capacity.
+//! Both are estimates from [`State::readings`], in bytes. Because they are only estimates, they
+//! affect the choice of node and the order of steps, but never prevent a service from running. A
+//! node without a measurement is assumed to have capacity.
 
 use shoal_model::monitoring::readings::{MemoryReading, Readings};
 use shoal_model::service::automation::Note;
@@ -22,7 +22,8 @@ pub(crate) const MIB: i64 = 1 << 20;
 const MARGIN_BYTES_MIN: i64 = 32 * MIB;
 const MARGIN_BYTES_MAX: i64 = 256 * MIB;
 
-/// With this much available, and half of its memory, a node could run all its tasks twice.
+/// A node that has this much memory available, and also half of its total memory, could run all its
+/// tasks twice.
 const PLENTY_BYTES: i64 = 4_096 * MIB;
 
 /// What the leader does about a task for which there is no capacity.
@@ -34,8 +35,9 @@ pub enum Compromise {
     Starts,
 }
 
-/// Brings the needs of services up to date with the readings of the nodes, and forgets what is
-/// gone. A need is that of the largest task. It shrinks only once a task has warmed up.
+/// Updates each service's memory estimate from the nodes' readings, and drops entries for objects
+/// that no longer exist. The estimate is the usage of the service's largest task. It decreases only
+/// once a task has warmed up.
 pub fn learn(state: &State, readings: &mut Readings) {
     readings.nodes.retain(|id, _| state.node(*id).is_some_and(|node| !node.is_down()));
     let mut largest = BTreeMap::<ServiceId, i64>::new();
@@ -65,8 +67,8 @@ pub fn need(state: &State, service_id: ServiceId) -> i64 {
     if limit > 0 { measured.min(limit) } else { measured }
 }
 
-/// A new preview is the file of another stack under a new name. It has little data and few clients,
-/// so the smallest service of the same name in any stack stands in for its own.
+/// A new preview deploys another stack's file under a new name. It has little data and few clients,
+/// so its estimate is taken from the smallest service with the same name in any stack.
 fn need_of_namesakes(state: &State, service: &Service) -> Option<i64> {
     let preview = state.stack_by_name(service.stack()?).filter(|stack| stack.expiry.is_some())?;
     let suffix = service.spec.name.strip_prefix(preview.name.as_str())?;
@@ -80,13 +82,13 @@ pub(crate) fn need_of_build(state: &State, repository: &str) -> Option<i64> {
     state.readings().nodes.values().filter_map(|it| it.builds.get(repository).copied()).max()
 }
 
-/// What the node can give to further tasks, once those that it has are all running. It is negative
-/// if they do not fit, and `None` if the node was not measured.
+/// Returns the memory that the node has left for more tasks, once all its current tasks are
+/// running. It is negative if they don't fit, and `None` if the node was not measured.
 pub fn spare(state: &State, node_id: NodeId) -> Option<i64> {
     spare_among(state, node_id, |_| true)
 }
 
-/// As [`spare`], if only the tasks for which `counts` holds will take more than they have.
+/// Like [`spare`], but assumes that only the tasks for which `counts` returns true will grow.
 pub(crate) fn spare_among(
     state: &State,
     node_id: NodeId,
@@ -104,7 +106,7 @@ pub(crate) fn spare_among(
     Some((reading.available_bytes + freed - margin).saturating_sub(promised))
 }
 
-/// What the task will take beyond what the reading of its node shows.
+/// Returns how much more memory the task will use than its node's reading shows.
 fn growth(state: &State, reading: &MemoryReading, task: &Task) -> i64 {
     let has = match reading.tasks.get(&task.id) {
         Some(used) if !used.is_warming_up => return 0,
@@ -124,8 +126,8 @@ pub fn fits(state: &State, service_id: ServiceId, node_id: NodeId) -> bool {
     spare(state, node_id).is_none_or(|spare| spare >= need(state, service_id))
 }
 
-/// Whether the node has capacity for the tasks that would follow these volumes to it, beside those
-/// of the volumes that are on their way to it already.
+/// Whether the node has capacity for the tasks that would move to it with these volumes, in
+/// addition to the tasks of volumes that are already moving there.
 pub fn fits_users<'a>(
     state: &State,
     volumes: impl Iterator<Item = &'a Volume>,
@@ -156,7 +158,7 @@ pub fn further_replicas(state: &State, service: &Service) -> Option<u64> {
     counts.into_iter().reduce(i64::saturating_add).map(i64::unsigned_abs)
 }
 
-/// What the scheduler has to know to place the tasks that wait.
+/// Returns the memory figures that the scheduler needs to place pending tasks.
 pub fn budget(state: &State) -> MemoryBudget {
     let nodes = state.readings().nodes.keys().filter_map(|id| Some((*id, spare(state, *id)?)));
     let mut budget = MemoryBudget::new(nodes.collect());
@@ -185,7 +187,8 @@ pub fn node_of_replaced(state: &State, task: &Task) -> Option<NodeId> {
     old.node_id.filter(|id| state.node(*id).is_some_and(|node| !node.is_down()))
 }
 
-/// Why the replicas are not spread: some share a node, and another possible one has no capacity.
+/// Returns why the replicas are not spread out: some share a node, and another eligible node has no
+/// capacity.
 pub fn avoided(state: &State, service: &Service) -> Option<String> {
     let tasks = state.tasks_by_service(service.id);
     let running = tasks.filter(|task| holds_node(task) && task.desired == TaskState::Running);
@@ -197,13 +200,13 @@ pub fn avoided(state: &State, service: &Service) -> Option<String> {
     Some(shortage(state, service, full) + ", so no replica moves there")
 }
 
-/// The nodes that could take another task like `model`, whatever was measured.
+/// Returns the nodes that could run another task like `model`, ignoring measured memory.
 fn able_nodes(state: &State, model: &Task) -> impl Iterator<Item = NodeId> {
     let open = state.nodes().filter(|node| node.takes_tasks());
     open.filter(move |node| check_space(state, model, node, None).is_ok()).map(|node| node.id)
 }
 
-/// Says what the node lacks.
+/// Describes the node's memory shortage.
 pub fn shortage(state: &State, service: &Service, node_id: NodeId) -> String {
     let (node, name) = (state.node_name(node_id), &service.spec.name);
     let size = match need(state, service.id) / MIB {
@@ -213,8 +216,8 @@ pub fn shortage(state: &State, service: &Service, node_id: NodeId) -> String {
     format!("node `{node}` has too little free memory for a new task of `{name}`{size}")
 }
 
-/// The write that tells the user of a compromise: in the command that waits, in plans, in the
-/// events and in `svc explain`.
+/// Returns the write that records a compromise for the user. It is shown by the waiting command, in
+/// plans, in events and in `svc explain`.
 pub fn note(
     state: &State,
     service: &Service,

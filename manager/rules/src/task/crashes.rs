@@ -19,8 +19,8 @@ const LOOP_QUIET_MIN: Duration = Duration::from_secs(60);
 /// Older crashes are left out.
 const CRASH_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// The crashes of one service. Those in one place and of one version count together, whether the
-/// node has repaired the task or the managers have replaced it.
+/// The crashes of one service. Crashes in the same slot and version are counted together, whether
+/// the node restarted the task or the managers replaced it.
 pub struct Crashes<'a> {
     by_place: BTreeMap<Key, Series<'a>>,
     now: Timestamp,
@@ -33,7 +33,7 @@ type Key = (u64, Option<NodeId>, u64);
 struct Series<'a> {
     /// Oldest first.
     crashes: Vec<Crash<'a>>,
-    /// A status keeps only the last exits, so there may have been more.
+    /// A status keeps only the latest exits, so there may have been more crashes.
     is_cut: bool,
 }
 
@@ -105,13 +105,14 @@ impl<'a> Crashes<'a> {
         })
     }
 
-    /// Whether [`Self::last_cause`] repeats nothing that a node or a probe has said.
+    /// Whether [`Self::last_cause`] contains no text from a node or a probe.
     pub fn has_own_words(&self, task: &Task) -> bool {
         let last = self.by_place.get(&key(task)).and_then(|series| series.crashes.last());
         last.is_some_and(|last| matches!(last.cause, ExitCause::Program | ExitCause::OutOfMemory))
     }
 
-    /// A recent kill of one of the task's children, unless the task has crashed since.
+    /// Returns a recent out-of-memory kill of one of the task's child processes, unless the task
+    /// has crashed since.
     pub fn survived_kill(&self, task: &Task) -> Option<MemoryKill> {
         let kill = memory_kills::survived(task)?;
         let is_last = crashes_of(task).all(|crash| crash.at < kill.at);

@@ -1,5 +1,5 @@
-//! When a service takes on the [defaults of a route](shoal_model::spec::route_defaults), and what
-//! they ask of its tasks.
+//! When a service gets the [defaults of a route](shoal_model::spec::route_defaults), and what those
+//! defaults require of its tasks.
 
 use super::in_rotation;
 use shoal_model::cluster::level;
@@ -20,7 +20,7 @@ pub(crate) fn of_deployment(state: &State, spec: &ServiceSpec) -> Defaults {
     Defaults::BySpec { has_label_routes: !label_ports(state, spec).is_empty() }
 }
 
-/// The ports of the tasks that the open routes of Traefik's labels in `spec` would lead to.
+/// Returns the task ports that the open routes from the Traefik labels in `spec` would forward to.
 fn label_ports(state: &State, spec: &ServiceSpec) -> BTreeSet<u16> {
     let Some(settings) = state.traefik_settings().filter(|_| spec.has_traefik_labels()) else {
         return BTreeSet::new();
@@ -30,8 +30,8 @@ fn label_ports(state: &State, spec: &ServiceSpec) -> BTreeSet<u16> {
     open.filter_map(|route| route.spec.task_port()).collect()
 }
 
-/// The defaults of `stored` once it has `spec`. Scaling and a rollback are no deployment, so a
-/// service of 0.1.0 keeps Swarm's through them.
+/// Returns the defaults of `stored` once it has `spec`. Scaling and rollbacks don't count as
+/// deployments, so they leave a service from 0.1.0 with Swarm's defaults.
 pub(crate) fn after_change(
     state: &State,
     stored: &Service,
@@ -57,8 +57,8 @@ pub fn route_ports(state: &State, service: &Service) -> Vec<u16> {
     BTreeSet::from_iter(ports).into_iter().collect()
 }
 
-/// The [name for the HTTP probes](Task::probe_host) of the service's new tasks. A route to the port
-/// of a probe comes first, because another port may belong to another server.
+/// Returns the [name for the HTTP probes](Task::probe_host) of the service's new tasks. A route to
+/// the probe's port is preferred, because another port may belong to another server.
 pub(crate) fn probe_host(state: &State, service: &Service) -> Option<Host> {
     let mut checks = service.spec.task.probes().filter_map(|(_, it)| Check::parse(&it.check));
     let port =
@@ -68,9 +68,9 @@ pub(crate) fn probe_host(state: &State, service: &Service) -> Option<Host> {
     named.min_by_key(|route| route.port != port).map(|route| route.key.host.clone())
 }
 
-/// The port of the task that another has replaced in `ports`, the present [`route_ports`] of its
-/// service. `None` unless exactly one has gone and one has come, because nothing else says which
-/// belong together.
+/// Returns the task's port that was replaced by another in `ports`, the service's current
+/// [`route_ports`]. `None` unless exactly one port was removed and one was added, because otherwise
+/// old and new ports can't be paired.
 pub fn moved_port(task: &Task, ports: &[u16]) -> Option<MovedPort> {
     let only_in = |these: &[u16], others: &[u16]| {
         let mut own = these.iter().copied().filter(|port| !others.contains(port));
@@ -82,8 +82,9 @@ pub fn moved_port(task: &Task, ports: &[u16]) -> Option<MovedPort> {
     })
 }
 
-/// Whether `spec` moves a route away from the port at which a task serves it. That is a release
-/// like any other: the port may be a mistake, so new tasks must prove it while the old ones serve.
+/// Whether `spec` moves a route away from the port on which a task serves it. That needs a normal
+/// rolling update: the new port may be wrong, so new tasks must show that it works while the old
+/// ones keep serving.
 pub(crate) fn moves_port(
     state: &State,
     stored: &Service,

@@ -7,19 +7,19 @@ use shoal_model::{ContainerSpec, Labels, Service, ServiceMode, ServiceSpec, Task
 use shoal_store::State;
 use std::collections::BTreeMap;
 
-/// Bytes of the specs of all tasks of a service with placeholders: 32 MiB. Each task has its own
-/// copy in memory.
+/// The maximum total size of the task specs of a service with placeholders: 32 MiB. Each task has
+/// its own copy in memory.
 pub const OWN_SPECS_BYTES_MAX: u64 = 32 << 20;
 
-/// Bytes of the specs of all tasks of a service without placeholders: 256 MiB. The tasks share one
-/// copy in memory, but not in the log or on their nodes.
+/// The maximum total size of the task specs of a service without placeholders: 256 MiB. The tasks
+/// share one copy in memory, but not in the log or on their nodes.
 const SHARED_SPECS_BYTES_MAX: u64 = 256 << 20;
 
-/// Bytes of the templated secrets and configs of all tasks of a service, templates, steps and
-/// results together: 64 MiB.
+/// The maximum total size of the templated secrets and configs of a service's tasks, counting
+/// templates, steps and results: 64 MiB.
 pub(crate) const TEMPLATED_FILES_BYTES_MAX: u64 = 64 << 20;
 
-/// Stands for the data of every secret in the run of a template whose error is shown.
+/// Replaces every secret's data when a template is evaluated to produce an error message.
 const STAND_IN: [u8; 64] = [b'x'; 64];
 
 /// Why the specs of the tasks of a service would be too large.
@@ -36,8 +36,8 @@ pub enum SizeError {
     Together { count: u64, each: u64, bytes_max: u64 },
 }
 
-/// The container that `task` gets from the service's present spec, before it is assigned. `None`:
-/// that spec's own.
+/// Returns the container spec that `task` gets from the service's current spec, before it is
+/// assigned. `None` if that is the service's container spec, unchanged.
 pub(crate) fn container_of(
     state: &State,
     service: &Service,
@@ -88,8 +88,8 @@ pub(crate) enum FillError {
     DataOfSecret,
 }
 
-/// The variables and files that a container's templated secrets and configs can name. A template
-/// can have a hundred thousand placeholders, so none of them may search a list.
+/// The variables and files that a container's templated secrets and configs can refer to. A
+/// template can have a hundred thousand placeholders, so a lookup must not be a linear search.
 pub(crate) struct FileValues<'a> {
     variables: BTreeMap<&'a str, &'a str>,
     files: BTreeMap<(SecretKind, String), &'a [u8]>,
@@ -116,9 +116,9 @@ impl<'a> FileValues<'a> {
     /// Fills in a template of this `kind`, as [`template::for_file`] does.
     ///
     /// # Errors
-    /// The text depends on no secret's data, because it is stored in tasks and stacks, where
-    /// readers may see it. A template can choose the line in which it fails by that data, so the
-    /// line comes from a run without it.
+    /// The error text never depends on a secret's data, because it is stored in tasks and stacks,
+    /// where readers can see it. A template could leak that data through the line on which it
+    /// fails, so the line number comes from a run without the data.
     pub(crate) fn fill(
         &self,
         (kind, data): (SecretKind, &[u8]),

@@ -4,7 +4,8 @@ use shoal_model::Task;
 use shoal_model::task::ExitCause;
 use shoal_model::task::priority::{MemoryKill, Shortage};
 
-/// The task's last kill, if that has hit only a child and the container ran on.
+/// Returns the task's last out-of-memory kill, if it hit only a child process and the container
+/// kept running.
 pub fn survived(task: &Task) -> Option<MemoryKill> {
     let kill = task.status.memory_kill?;
     let mut later = task.status.exits.iter().filter(|exit| exit.at >= kill.at);

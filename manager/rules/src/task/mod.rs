@@ -1,4 +1,4 @@
-//! Questions about one task that several parts of the manager ask: whether it serves, and whether
+//! Queries about a task that several parts of the manager share: whether it is serving, and whether
 //! it may stay on its node.
 
 pub(crate) mod awaited_ports;
@@ -32,8 +32,8 @@ pub fn serves(state: &State, task: &Task) -> bool {
         && node.is_none_or(|node| node.status.state != NodeState::Down)
 }
 
-/// Whether `task` takes new connections: it runs, is healthy, and is to stay, on a node that was
-/// not lost.
+/// Whether `task` receives new connections: it is running and healthy, is not about to stop, and
+/// its node is not lost.
 pub fn in_rotation(state: &State, task: &Task) -> bool {
     served_at_last_report(task) && task.node_id.is_some_and(|node_id| !is_lost(state, node_id))
 }
@@ -46,7 +46,8 @@ pub fn served_at_last_report(task: &Task) -> bool {
         && task.one_off.is_none()
 }
 
-/// Whether the node is gone, or has been silent long enough that its tasks are replaced.
+/// Whether the node was removed, or has been unreachable for long enough that its tasks are
+/// replaced.
 pub fn is_lost(state: &State, node_id: NodeId) -> bool {
     state.node(node_id).is_none_or(|node| node.status.state == NodeState::Down)
 }
@@ -77,7 +78,8 @@ pub(crate) fn is_released(node: &Node, task: &Task) -> bool {
         && !task.spec.container.mounts.iter().any(has_data)
 }
 
-/// A node that is shutting down counts as down for the tasks that need not wait for that.
+/// Whether the task's node is down. A node that is shutting down already counts as down for tasks
+/// that can be replaced before they exit.
 pub fn is_on_down_node(state: &State, task: &Task) -> bool {
     let node = task.node_id.and_then(|id| state.node(id));
     holds_node(task) && node.is_some_and(|node| node.is_down() || is_released(node, task))
@@ -91,7 +93,7 @@ pub(crate) const fn is_live(task: &Task) -> bool {
     is_wanted(task) && !task.status.state.is_terminal()
 }
 
-/// Whether the task served at its node's last report, and is to stay.
+/// Whether the task was serving at its node's last report, and is not about to stop.
 pub(crate) fn is_serving(task: &Task) -> bool {
     is_live(task) && task.status.state == TaskState::Running && task.status.ready
 }
@@ -107,7 +109,7 @@ pub fn is_behind_broken_path(state: &State, task: &Task) -> bool {
         && state.tasks_beside(task).any(|other| in_rotation(state, other) && !is_unreachable(other))
 }
 
-/// The longest fence timeout that a node may be going by.
+/// Returns the longest fence timeout that any node may still be using.
 pub fn longest_fence_timeout(state: &State, now: Moment) -> Duration {
     let former = former_fence(state, now, Duration::ZERO);
     let former = former.map_or(Duration::ZERO, |former| Duration::from_millis(former.timeout_ms));
@@ -120,17 +122,18 @@ pub(crate) fn fence_after_down(state: &State, now: Moment) -> Duration {
     fence.saturating_sub(state.heartbeats().down_limit)
 }
 
-/// The time from a node being declared down until it has certainly been silent for `limit`.
+/// Returns the time from a node being declared down until it has certainly been unreachable for
+/// `limit`.
 pub(crate) fn limit_after_down(state: &State, now: Moment, limit: Duration) -> Duration {
     match former_fence(state, now, limit) {
-        // The node may have been declared down by a lower node timeout than today's.
+        // The node may have been declared down under a lower node timeout than the current one.
         Some(_) => limit,
         None => limit.saturating_sub(state.heartbeats().down_limit),
     }
 }
 
-/// The fence from before the last change of the cluster's times, until it has been over for
-/// `extra`. A jump of the clock does not end that time.
+/// Returns the fence from before the cluster's timeouts were last changed, until `extra` after its
+/// expiry. A clock jump does not shorten that time.
 fn former_fence(state: &State, now: Moment, extra: Duration) -> Option<FormerFence> {
     state.cluster()?.former_fence.filter(|former| {
         // The store keeps a former timeout for at most twice its length and the margin.
@@ -163,7 +166,7 @@ pub fn orphaned_status(task: &Task, now: Timestamp, reason: &str) -> TaskStatus 
     }
 }
 
-/// Why the new task does not take over its slot, if that is the fault of the mesh.
+/// Returns why the new task does not take over its slot, if the cause is a broken mesh path.
 pub fn broken_path(state: &State, task: &Task) -> Option<String> {
     let node = state.node_name(task.node_id.filter(|_| is_behind_broken_path(state, task))?);
     Some(format!(

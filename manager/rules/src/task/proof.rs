@@ -1,6 +1,6 @@
-//! Whether a new task has been healthy for the minimum healthy time. Its node reports that. Only
-//! for a task that was created below feature level 11, or outside of any replacement, it is
-//! inferred from the age of its last report.
+//! Whether a new task has been healthy for the minimum healthy time. Normally its node reports
+//! this. For a task that was created below feature level 11, or outside any replacement, it is
+//! inferred from the age of the task's last report.
 
 use crate::task::{is_behind_broken_path, is_serving};
 use crate::{Moment, Pass};
@@ -9,10 +9,10 @@ use shoal_model::{NodeState, Service, Task};
 use shoal_store::State;
 use std::time::Duration;
 
-/// The time for the decision that a node is down to reach the store.
+/// The time allowed for the decision that a node is down to be committed to the store.
 const DOWN_STORED_WITHIN: Duration = Duration::from_secs(1);
 
-/// The proofs of one service's tasks at one moment.
+/// Determines how long each of a service's tasks is known to have been healthy, at one moment.
 #[derive(Clone, Copy)]
 pub struct Proofs<'a> {
     pub state: &'a State,
@@ -34,9 +34,9 @@ impl Proofs<'_> {
         self.inferred(task).map_or(Proof::None, |(times, served)| times.proof_after(served))
     }
 
-    /// Whether the task may take over its slot: it serves on a reachable node, and has done so for
-    /// the minimum healthy time, or has passed a health check. On a node that the mesh does not
-    /// reach, it takes over from no task that can be reached.
+    /// Whether the task may take over its slot: it is serving on a reachable node, and has either
+    /// done so for the minimum healthy time or passed a health check. A task on a node that the
+    /// mesh can't reach never takes over from a reachable task.
     pub(crate) fn has_passed(self, task: &Task) -> bool {
         let node = task.node_id.and_then(|id| self.state.node(id));
         is_serving(task)
@@ -45,8 +45,8 @@ impl Proofs<'_> {
             && (task.spec.has_health_check() || self.of(task) >= Proof::MinHealthy)
     }
 
-    /// Whether the task has had its slot, even if it does not serve now. Unlike [`Self::of`], this
-    /// is not invalidated by a later change of its node, such as a drain.
+    /// Whether the task has ever taken over its slot, even if it is not serving now. Unlike
+    /// [`Self::of`], this is not invalidated by a later change to its node, such as a drain.
     pub(crate) fn has_served(self, task: &Task) -> bool {
         if task.proof_times.is_some() {
             return task.status.proof > Proof::None;
@@ -57,18 +57,19 @@ impl Proofs<'_> {
             || (is_serving(task) && self.service.proof_times().proof_after(served) > Proof::None)
     }
 
-    /// Asks for a pass when the inferred proof of the task grows. A report causes one anyway.
+    /// Schedules a pass for when the task's inferred proof reaches its next level. A reported proof
+    /// triggers a pass anyway.
     pub(crate) fn watch(self, task: &Task, pass: &mut Pass) {
         self.next_change(task).into_iter().for_each(|left| pass.wake_after(left));
     }
 
-    /// The time until the inferred proof of the task grows.
+    /// Returns the time until the task's inferred proof reaches its next level.
     pub(crate) fn next_change(self, task: &Task) -> Option<Duration> {
         let (times, served) = self.inferred(task).filter(|_| task.proof_times.is_none())?;
         Some(times.next_after(times.proof_after(served))?.saturating_sub(served))
     }
 
-    /// The times that the task must serve for, and the time that it is taken to have served.
+    /// Returns how long the task must serve, and how long it is assumed to have served.
     fn inferred(self, task: &Task) -> Option<(ProofTimes, Duration)> {
         let Self { state, service, now } = self;
         let node = state.node(task.node_id?).filter(|node| is_serving(task) && !node.is_down())?;
@@ -87,7 +88,7 @@ impl Proofs<'_> {
             let before = Duration::from_nanos(times.min_healthy_ns).saturating_sub(blind);
             return Some((times, served.min(now.age(node.meta.updated_at) + before)));
         };
-        // Only the time counts in which this leader would have heard of a crash.
+        // Count only the time during which this leader would have learned of a crash.
         times.window_ns = window_ns.saturating_add(blind.as_nanos().try_into().unwrap_or(u64::MAX));
         let is_heard = node.status.state == NodeState::Ready;
         is_heard.then(|| (times, served.min(now.in_this_term().age(node.meta.updated_at))))

@@ -13,8 +13,8 @@ use std::time::Duration;
 /// The deadline of a service that sets none.
 pub(crate) const DEADLINE_DEFAULT: Duration = Duration::from_secs(600);
 
-/// How long the node leaves a new container of the service alone. Only the user's own deadline
-/// stops a program that may be migrating or recovering its files.
+/// Returns how long the node lets a new container of the service start undisturbed. The program may
+/// be migrating or recovering its files, so only a deadline that the user has set stops it.
 pub(crate) fn grace(state: &State, service: &Service) -> StartGrace {
     let spec = &service.spec;
     if spec.task.lifecycle != Lifecycle::Compose {
@@ -68,7 +68,7 @@ pub(crate) fn overdue(
     ))
 }
 
-/// The time that the spec grants to a start, by its health check or its liveness probe.
+/// Returns the start period that the spec's health check or liveness probe allows.
 pub(crate) fn start_period(spec: &ServiceSpec) -> Duration {
     let health_ns = spec.task.container.healthcheck.as_ref().map(|check| check.start_period_ns);
     let liveness_ms = spec.task.liveness.as_ref().map(|probe| probe.start_period_ms);

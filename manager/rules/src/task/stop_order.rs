@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 /// The maximum number of names in a task's `depends_on`.
 const DEPENDENCIES_MAX: usize = 32;
 
-/// The services that `service` depends on, also through others.
+/// Returns the services that `service` depends on, directly or indirectly.
 pub(crate) fn dependencies(state: &State, service: &Service) -> Vec<String> {
     let stack = service.stack().and_then(|name| state.stack_by_name(name));
     let all = stack.map(|stack| needed_by(state, stack, &|name| name == service.spec.name));
@@ -26,7 +26,7 @@ pub(crate) fn matters(state: &State, stack: &Stack) -> bool {
     services.iter().any(|it| !it.pending_delete && needed.contains(it.spec.name.as_str()))
 }
 
-/// Those of `services`, which are all to be removed, whose turn has come.
+/// Returns the services that can be removed now, out of `services`, which are all due for removal.
 pub(crate) fn due<'a>(state: &State, stack: &Stack, services: &[&'a Service]) -> Vec<&'a Service> {
     let needed = still_needed(state, stack, services);
     let is_due = |it: &&Service| !it.pending_delete && !needed.contains(it.spec.name.as_str());

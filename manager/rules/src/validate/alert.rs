@@ -1,4 +1,4 @@
-//! Receivers of alerts and of audit records, and silences. No refusal repeats a URL.
+//! Validates alert receivers, audit receivers and silences. No error message includes a URL.
 
 use super::{Invalid, ensure};
 use shoal_model::cluster::audit::{AuditReceiver, Destination};
@@ -52,8 +52,8 @@ fn http_url(url: &str) -> Result<(), Invalid> {
     })
 }
 
-/// Checks that `text` is a short, plain word, because it ends up in headers, and in chats outside
-/// of a block of code.
+/// Checks that `text` is a short, plain word, because it is used in headers, and in chat messages
+/// outside code blocks.
 fn word(field: &str, text: &str) -> Result<(), Invalid> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     let is_valid = text.len() <= WORD_CHARS_MAX

@@ -5,8 +5,8 @@ use shoal_model::image::reference::Reference;
 use shoal_model::service::automation::Autoscale;
 use shoal_model::{ServiceMode, ServiceSpec};
 
-/// A task can't use more than its limit, so above this target its use could never exceed the
-/// tolerance.
+/// A task can't use more than its limit. With a higher target, its usage could never exceed the
+/// target by more than the tolerance.
 const TARGET_PERCENT_MAX: u8 = 90;
 const WAIT_MS_MAX: u64 = 24 * 3600 * 1000;
 

@@ -12,22 +12,22 @@ use std::time::Duration;
 /// Heartbeat periods, in milliseconds.
 const HEARTBEAT_PERIOD_MS: RangeInclusive<u64> = 50..=60_000;
 
-/// Down limits, in milliseconds: at most a day.
+/// The maximum node timeout, in milliseconds: one day.
 const DOWN_LIMIT_MS_MAX: u64 = 24 * 3600 * 1000;
 
-/// Lives of node certificates, in seconds: an hour to ten years.
+/// Allowed lifetimes of node certificates, in seconds: an hour to ten years.
 const NODE_CERT_EXPIRY_S: RangeInclusive<u64> = 3600..=10 * 365 * 24 * 3600;
 
 /// Prefix lengths of the mesh's pool.
 const MESH_PREFIX_LEN: RangeInclusive<u8> = 8..=24;
 
-/// Ages of WireGuard keys, in seconds: an hour to a year.
+/// Allowed rotation periods of WireGuard keys, in seconds: an hour to a year.
 const KEY_ROTATION_S: RangeInclusive<u64> = 3600..=365 * 24 * 3600;
 
 /// Raft entries between snapshots.
 const SNAPSHOT_INTERVAL_ENTRIES: RangeInclusive<u64> = 100..=10_000_000;
 
-/// The longest that an election takes to start, for each of its ticks.
+/// The maximum time until an election starts, per tick of the election timeout.
 const ELECTION_MS_PER_TICK: u64 = 60;
 
 const OLD_SNAPSHOTS_MAX: u64 = 100;
@@ -69,7 +69,8 @@ pub fn cluster(spec: &ClusterSpec) -> Result<(), Invalid> {
     if let Some((field, rule)) = spec.raft_ticks.objection() {
         return Err(Invalid::new(field, rule.to_owned()));
     }
-    // No heartbeat is answered during an election, and fenced tasks must outlive one.
+    // Heartbeats get no response during an election, and an election must not cause tasks to be
+    // fenced.
     let election = spec.raft_ticks.election;
     let is_raised = election > shoal_model::cluster::RaftTicks::default().election;
     let gap_ms = u64::from(election) * ELECTION_MS_PER_TICK + spec.heartbeat_period_ms;

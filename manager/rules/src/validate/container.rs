@@ -81,7 +81,7 @@ fn env(env: &[String]) -> Result<(), Invalid> {
     list_bound(&field("Env"), env)?;
     for entry in env {
         no_nul(&field("Env"), entry)?;
-        // Docker keeps `KEY` without a value: it takes the variable away.
+        // Docker accepts `KEY` without a value, which unsets the variable.
         ensure(!entry.is_empty() && !entry.starts_with('='), &field("Env"), || {
             format!("`{}` has no name: use `KEY=VALUE`", entry.escape_debug())
         })?;
@@ -104,8 +104,8 @@ fn hostname(name: &str) -> Result<(), Invalid> {
 fn healthcheck(check: &Healthcheck) -> Result<(), Invalid> {
     let name = |part: &str| field(&format!("Healthcheck.{part}"));
     list_bound(&name("Test"), &check.test)?;
-    // As in Docker, further words are ignored after `NONE`, and are arguments of the shell after
-    // its line.
+    // As in Docker, extra words after `NONE` are ignored, and extra words after a shell command
+    // line are arguments to the shell.
     let known = match check.test.split_first() {
         None => true,
         Some((kind, rest)) => match kind.as_str() {

@@ -1,8 +1,8 @@
 //! A new service that turns out to be a job.
 //!
-//! A Compose file does not say whether a service without `restart` is a server or a step of its
-//! set-up. So such a service is on trial during its first deployment: if its program exits with 0,
-//! it becomes a job. Afterwards it is a server, and is restarted however it ends.
+//! A Compose file does not say whether a service without `restart` is a server or a setup step. So
+//! such a service is on trial during its first deployment: if its program exits with 0, it becomes
+//! a job. After the trial it counts as a server, and is restarted whatever its exit code.
 
 use crate::{Moment, validate};
 use shoal_model::spec::Job;
@@ -18,8 +18,8 @@ pub(crate) const fn is_one_off(spec: &ServiceSpec) -> bool {
     spec.job.is_some() && spec.schedule.is_none()
 }
 
-/// A deployment may wait for some other service for weeks. A program that has run for this long is
-/// a server.
+/// The maximum length of the trial: a program that has run for this long is a server. The limit is
+/// needed because a deployment may wait for another service for weeks.
 const TRIAL_MAX: Duration = Duration::from_secs(3_600);
 
 /// Whether an exit with 0 would make the service a job now.
@@ -45,8 +45,9 @@ pub(crate) fn is_in_first_deployment(state: &State, service: &Service) -> bool {
     })
 }
 
-/// Makes the service a job if its task has completed on trial. Otherwise it tells the task whether
-/// the trial lasts, so that afterwards its node restarts it without the managers.
+/// Turns the service into a job if its task has completed during the trial. Otherwise records on
+/// the task whether the trial is still running, so that after the trial its node restarts it
+/// without the managers.
 pub(crate) fn plan(state: &State, service: &Service, now: Moment) -> Vec<StoreAction> {
     let may_complete = is_on_trial(state, service, now);
     let written = |task| StoreAction::Update(Object::Task(Box::new(task)));
@@ -69,13 +70,14 @@ pub(crate) fn plan(state: &State, service: &Service, now: Moment) -> Vec<StoreAc
     actions
 }
 
-/// The job that the service of `spec` has become. It stays one for as long as its file is silent.
+/// Returns the job settings of a service that has turned into a job. It stays a job for as long as
+/// its Compose file doesn't say otherwise.
 pub(crate) fn remembered(state: &State, spec: &ServiceSpec) -> Option<Job> {
     let stored = &state.service_by_name(&spec.name)?.spec;
     stored.job.filter(|_| spec.may_be_job && stored.may_be_job)
 }
 
-/// Whether the user of the stack's current deployment is to hear that the member has become a job.
+/// Whether the stack's current deployment should tell the user that the member has become a job.
 pub(crate) fn is_news(state: &State, stack: &Stack, member: &Member) -> bool {
     member.id.and_then(|id| state.service(id)).is_some_and(|service| {
         service.spec.may_be_job

@@ -14,7 +14,7 @@ const MODE_MAX: u32 = 0o7777;
 
 const FIELD: &str = "TaskTemplate.ContainerSpec.Mounts";
 
-/// Mounts of images count after the others, as the API shows them.
+/// Image mounts are numbered after the other mounts, as the API shows them.
 pub(super) fn mounts(spec: &ContainerSpec) -> Result<(), Invalid> {
     list_bound(FIELD, &spec.mounts)?;
     list_bound(FIELD, &spec.image_mounts)?;
@@ -91,7 +91,7 @@ fn absolute(field: &str, path: &str) -> Result<(), Invalid> {
     })
 }
 
-/// The path that the engine makes of a target.
+/// Normalizes a mount target as the engine does.
 fn normal(path: &str) -> String {
     let mut parts = Vec::new();
     for part in path.split('/') {

@@ -21,7 +21,7 @@ const ALIASES_MAX: usize = 100;
 /// Maximum length of a container's name.
 const CONTAINER_NAME_CHARS_MAX: usize = 255;
 
-/// Checks a network that a user asks for; its subnets are the allocator's business.
+/// Checks a network that a user requests. Its subnets are checked by the allocator.
 ///
 /// # Errors
 /// [`Invalid`] with the first field that is wrong.

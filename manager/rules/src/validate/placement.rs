@@ -73,7 +73,7 @@ fn replica_group(spec: &ServiceSpec) -> Result<(), Invalid> {
     })
 }
 
-/// Checks that the rules of `--near` form no circle, in which each service would wait for the next
+/// Checks that the `--near` rules form no cycle, in which each service would wait for the next
 /// one's first task.
 pub(crate) fn near_rules(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
     let is_near_rule =

@@ -6,7 +6,7 @@ use shoal_model::spec::{EndpointMode, EndpointSpec, PortConfig, PublishMode};
 use shoal_store::{clash, share_address};
 use std::ops::RangeInclusive;
 
-/// How long a client stays with its task, in seconds: at most a day.
+/// Allowed session affinity timeouts, in seconds: at most a day.
 const STICKY_S: RangeInclusive<u32> = 1..=24 * 3600;
 
 pub(super) fn endpoint(spec: &EndpointSpec) -> Result<(), Invalid> {

@@ -1,8 +1,8 @@
-//! Previews: stacks that expire, and take their data with them.
+//! Previews: stacks that expire, and whose data is deleted with them.
 //!
-//! A preview is usually the file of a real stack under another name, and that file may name the
-//! real data. So a preview mounts only volumes that it has made itself, and writes to no repository
-//! of backups. Nothing turns an existing stack into a preview.
+//! A preview usually deploys a real stack's file under another name, and that file may refer to the
+//! real data. So a preview mounts only volumes that it has created itself, and writes to no backup
+//! repository. An existing stack can never become a preview.
 
 use crate::Failure;
 use shoal_model::control::request::DeployStack;
@@ -33,7 +33,8 @@ pub fn id_after(state: &State, request: &DeployStack) -> Option<StackId> {
 /// lifetime anew.
 ///
 /// # Errors
-/// The request would give an expiry to a stack that exists, or the preview is being removed.
+/// The request would add an expiry to an existing stack that has none, or the preview is being
+/// removed.
 pub(crate) fn expiry_after(
     state: &State,
     request: &DeployStack,
@@ -59,8 +60,8 @@ pub(crate) fn expiry_after(
     Ok(Some(Expiry::new(lifetime_ms, at)))
 }
 
-/// Whether any service, network or secret belongs to the stack. Docker's client makes the objects
-/// of a stack, but no record of it.
+/// Whether any service, network or secret belongs to the stack. The Docker CLI creates a stack's
+/// objects, but no stack record.
 fn has_objects(state: &State, name: &str) -> bool {
     let services = state.services().map(|service| service.stack());
     let networks = state.networks().map(|network| network.stack());
@@ -95,9 +96,10 @@ pub fn begin_removal(stack: &Stack, has_expired: bool) -> Option<StoreAction> {
     Some(StoreAction::Update(Object::Stack(Box::new(stack))))
 }
 
-/// The change of a preview in a state that may be weeks old. It may have got more time since, or
-/// its name may be that of another stack by now. So its time begins anew, also if it was being
-/// removed. The removal of any other stack stops too.
+/// Returns the change to a preview after the cluster was recovered from a state that may be weeks
+/// old. The preview may have been extended since, or its name may now belong to another stack. So
+/// its lifetime restarts, even if it was being removed. The removal of any other stack is stopped
+/// too.
 pub fn after_recovery(stack: &Stack, now: Timestamp) -> Option<StoreAction> {
     if stack.is_removing {
         let stack = Stack { is_removing: false, ..stack.clone() };
@@ -109,8 +111,8 @@ pub fn after_recovery(stack: &Stack, now: Timestamp) -> Option<StoreAction> {
     Some(StoreAction::Update(Object::Stack(Box::new(Stack { expiry, ..stack.clone() }))))
 }
 
-/// The spec as the preview `id` runs it: without backups, and with the mark for the volumes that it
-/// makes.
+/// Returns the spec as the preview `id` runs it: without backups, and with the mark that identifies
+/// the volumes it creates.
 pub fn adapted(id: StackId, spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     spec.volumes.values_mut().for_each(|policy| policy.backup = None);
@@ -125,7 +127,7 @@ pub fn adapted(id: StackId, spec: &ServiceSpec) -> ServiceSpec {
     spec
 }
 
-/// Names what [`adapted`] takes away from the spec.
+/// Returns warnings about what [`adapted`] removes from the spec.
 pub(crate) fn warnings(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     let backed_up = spec.volumes.iter().filter(|(_, policy)| policy.backup.is_some());
     backed_up
@@ -144,8 +146,8 @@ pub fn maker<'a>(state: &'a State, volume: &Volume) -> Option<&'a Stack> {
     state.stack_by_name(volume.stack()?).filter(|stack| has_made(stack, volume))
 }
 
-/// Notes that the volume has got data from elsewhere, or may have. If it is a preview's, it then
-/// outlives that.
+/// Records that the volume has, or may have, received data from elsewhere. If it belongs to a
+/// preview, it is then kept when the preview is removed.
 pub fn note_foreign_data(state: &State, volume: &mut Volume) {
     volume.status.has_foreign_data |= maker(state, volume).is_some();
 }
@@ -154,14 +156,13 @@ fn is_marked(id: StackId, labels: &Labels) -> bool {
     labels.get(PREVIEW_LABEL).is_some_and(|mark| *mark == id.to_string())
 }
 
-/// The services outside of the stack that stay.
+/// Returns the services outside the stack that are not being removed.
 pub(crate) fn outsiders<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a Service> {
     let all = state.services().map(|service| &**service);
     all.filter(move |service| !service.pending_delete && service.stack() != Some(stack))
 }
 
-/// Whether a mount of the volume `pattern`, which may have placeholders, can lead to the volume
-/// `name`.
+/// Whether the volume name `pattern`, which may have placeholders, can expand to `name`.
 pub(crate) fn may_name(pattern: &str, name: &str) -> bool {
     pattern.split_once("{{").map_or(pattern == name, |(start, _)| name.starts_with(start))
 }

@@ -1,4 +1,4 @@
-//! Routes: their values, and what they need of the cluster.
+//! Validates routes: their values, and what they require of the cluster.
 
 use super::route_options::{self, OptionError};
 use super::{Invalid, ensure, names, traefik};
@@ -17,8 +17,7 @@ const BLOCKS_MAX: usize = 256;
 const HEADERS_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 128;
 const VALUE_BYTES_MAX: usize = 4_096;
-/// The headers that say where a message ends or what becomes of its connection, which only the
-/// proxy may decide.
+/// The headers that control message framing and connection handling. Only the proxy may set them.
 const FRAMING_HEADERS: [&str; 9] = [
     "connection",
     "content-length",
@@ -31,7 +30,7 @@ const FRAMING_HEADERS: [&str; 9] = [
     "upgrade",
 ];
 
-/// Checks the routes of a spec, and that its labels take nothing from another service.
+/// Checks the routes of a spec, and that its labels claim nothing that belongs to another service.
 ///
 /// # Errors
 /// [`Invalid`] with the first route that is wrong, or that another service has.
@@ -59,7 +58,7 @@ pub(crate) fn routes(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
 /// Checks the new data of a config that routes may show as their page.
 ///
 /// # Errors
-/// [`Invalid`] if a route names it, and it is too large.
+/// [`Invalid`] if a route uses the config, and the data is too large.
 pub(crate) fn route_page(state: &State, config: &Secret) -> Result<(), Invalid> {
     let user = state.route_secret_users(config).find(|_| config.spec.kind == SecretKind::Config);
     let Some(route) = user else { return Ok(()) };

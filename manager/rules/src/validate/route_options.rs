@@ -1,4 +1,4 @@
-//! The values of those options of a route that change its requests or its responses.
+//! Validates the route options that modify requests or responses.
 
 use shoal_model::route::RouteOptions;
 use shoal_model::route::options::{
@@ -51,7 +51,7 @@ pub(super) enum OptionError {
 /// Checks the options.
 ///
 /// # Errors
-/// The first one that is wrong.
+/// The first invalid option.
 pub(super) fn check(options: &RouteOptions) -> Result<(), OptionError> {
     request_headers(&options.request_headers)?;
     options.cors.iter().try_for_each(cors)?;

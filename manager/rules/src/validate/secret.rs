@@ -127,7 +127,7 @@ fn variable_data(
     })
 }
 
-/// The tasks of the service could have their files, with the newest revision of `changed`.
+/// Checks that the service's tasks could get their files with the newest revision of `changed`.
 pub(crate) fn task_files(
     state: &State,
     spec: &ServiceSpec,
@@ -175,7 +175,8 @@ pub(crate) fn task_files(
                 "the secrets and configs of `{name}` have over {TASK_FILES_BYTES_MAX} bytes: use a volume"
             )
         })?;
-        // A service without tasks counts as one, since this check runs its templates too.
+        // A service without tasks is counted as having one task, because this check also evaluates
+        // its templates.
         ensure(
             templated_bytes.saturating_mul(count.max(1)) <= TEMPLATED_FILES_BYTES_MAX,
             FIELD,

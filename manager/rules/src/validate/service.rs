@@ -14,13 +14,13 @@ use shoal_scheduler::constraint;
 use shoal_store::bounds::{SERVICE_SPEC_BYTES_MAX, service_spec_bytes};
 use std::collections::BTreeMap;
 
-/// Least CPU that can be limited or reserved, in billionths: a thousandth.
+/// The smallest CPU limit or reservation, in nano-CPUs: a thousandth of a CPU.
 const NANO_CPUS_MIN: i64 = 1_000_000;
 
 /// Least memory that can be limited or reserved: 4 MiB.
 const MEMORY_BYTES_MIN: i64 = 4 << 20;
 
-/// Down limits of a service, in milliseconds: at most a day.
+/// The maximum node timeout of a service, in milliseconds: one day.
 const DOWN_LIMIT_MS_MAX: u64 = 24 * 3600 * 1000;
 
 /// The maximum number of bytes of a schedule. That is enough to list every minute and hour.

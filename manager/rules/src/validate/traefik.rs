@@ -15,8 +15,8 @@ const ITEM_BYTES_MAX: usize = 256;
 /// Checks a change of the cluster's settings for the labels.
 ///
 /// # Errors
-/// [`Invalid`] if they are wrong, or if the labels are switched on while one of them claims the
-/// route of a spec.
+/// [`Invalid`] if the settings are wrong, or if the labels are being enabled while a label claims a
+/// route that a spec already defines.
 pub(crate) fn traefik_labels(
     state: &State,
     new: &ClusterSpec,
@@ -110,7 +110,7 @@ pub(crate) fn label_conflicts(state: &State, spec: &ServiceSpec) -> Vec<Conflict
     conflicts.filter(|conflict| is_party(conflict) && !present.contains(conflict)).collect()
 }
 
-/// Why the service `name`, which is one side of the conflict, can't have what it asks for.
+/// Returns the error for the service `name`, which is one side of the conflict.
 pub(super) fn refusal(conflict: &Conflict, name: &str) -> Invalid {
     let other = if conflict.claimant == name { &conflict.holder } else { &conflict.claimant };
     let problem = match &conflict.over {

@@ -11,7 +11,7 @@ use shoal_store::State;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-/// Bytes of a schedule, and of a command before or after a backup.
+/// The maximum size in bytes of a schedule, and of a command that runs before or after a backup.
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
 /// The longest pause of a volume's tasks that a policy may allow. A longer freeze is an outage.
@@ -27,7 +27,7 @@ const FAILOVER_WITHIN_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 const SIZES_BYTES: RangeInclusive<u64> = 16 << 20..=1 << 50;
 const BYTES_PER_SECOND_MIN: u64 = 1 << 10;
 
-/// Hexadecimal digits of the id of a snapshot.
+/// The allowed number of hexadecimal digits in a snapshot id.
 const SNAPSHOT_DIGITS: RangeInclusive<usize> = 1..=64;
 
 /// Checks a policy in isolation.
@@ -158,7 +158,7 @@ pub(crate) fn backup_choice(choice: &BackupChoice) -> Result<(), Invalid> {
     snapshot.iter().try_for_each(|start| self::snapshot(start))
 }
 
-/// Checks the id of a snapshot, or its start.
+/// Checks a snapshot id, or a prefix of one.
 pub fn snapshot(start: &str) -> Result<(), Invalid> {
     let is_id = SNAPSHOT_DIGITS.contains(&start.len())
         && start.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -1,6 +1,6 @@
-//! Who has set each stored value, and the rule that follows from it: an admin's version that takes
-//! a deployer's value is held to that deployer's rights. Nobody reviews a value as a commit is
-//! reviewed.
+//! Tracks who set each stored value. If an admin deploys a version that uses a deployer's value,
+//! the version is checked against that deployer's permissions, because values are not reviewed as
+//! commits are.
 
 use crate::Failure;
 use crate::access::{self, images};
@@ -23,8 +23,8 @@ pub enum Setter {
 }
 
 impl Setter {
-    /// Who has chosen `value`. One that the store does not have for `key`, or no longer, may be
-    /// that of anybody who could change the stack.
+    /// Returns who set `value`. If it is not the value currently stored for `key`, anybody who
+    /// could change the stack may have set it.
     pub(super) fn of(
         stored: Option<&StackVariables>,
         (key, value): &(VariableKey, Option<Redacted<String>>),
@@ -91,7 +91,8 @@ pub(super) fn check<'a>(
         }
     }
     let is_rollback = request.restores.is_some();
-    // A rollback takes only values that run already, and gives them no route, port or image.
+    // A rollback uses only values that are already running, and doesn't use them for any new route,
+    // port or image.
     if chosen.is_empty() || (is_rollback && is_locked) {
         return Ok(chosen);
     }
@@ -121,8 +122,8 @@ pub(super) fn check<'a>(
     Err(Failure::new(ErrorCode::PermissionDenied, text))
 }
 
-/// To remove an admin's value is to choose the file's default. No filling shows where a default
-/// counts, so this checks every version that brings no other value.
+/// Removing an admin's value amounts to choosing the file's default. The recorded interpolations
+/// don't show where a default is used, so this checks every version that supplies no other value.
 fn check_removals(
     state: &State,
     stored: &StackVariables,
@@ -163,9 +164,9 @@ fn check_removals(
     Err(Failure::new(ErrorCode::PermissionDenied, text))
 }
 
-/// Whether the variable's value is used only in `environment`. There it gets what the containers
-/// can do, but chooses no route, port or image. Other uses are looked for by the value's text,
-/// which another variable may have taken in.
+/// Whether the variable's value is used only in `environment`. There it can control what the
+/// containers do, but can't choose a route, port or image. Other uses are found by searching for
+/// the value's text, because another variable may contain it.
 fn is_only_in_env(items: &[&Item], key: &VariableKey, value: Option<&Redacted<String>>) -> bool {
     let Some(value) = value else { return false };
     let fillings = items.iter().filter_map(|item| item.fillings()).flatten();
@@ -185,8 +186,8 @@ fn in_due_secrets<'a>(stored: &StackVariables, taken: &'a TakenVariables) -> Cho
     keys.filter_map(|key| Some((key, *stored.deployers.get(key)?))).collect()
 }
 
-/// Finds a change of backups in an admin's version that a deployer's value may have caused. Admins
-/// are warned if a deployer reduces backups, but not if their own deployment does.
+/// Finds a change to backup settings in an admin's version that a deployer's value may have caused.
+/// Admins are warned if a deployer reduces backups, but not if their own deployment does.
 fn changed_backups(state: &State, items: &[&Item], chosen: &Chosen<'_>) -> Option<String> {
     let fillings = items.iter().filter_map(|item| item.fillings()).flatten();
     let of_backups = fillings.filter(|filling| filling.path.iter().any(|key| key == "x-backup"));
@@ -196,7 +197,7 @@ fn changed_backups(state: &State, items: &[&Item], chosen: &Chosen<'_>) -> Optio
     Some(format!("service `{name}`: {key} would set its backups in an admin's name"))
 }
 
-/// The name of a service whose volumes get other settings by these `items`.
+/// Returns the name of a service whose volume settings these `items` change.
 fn with_changed_volumes(state: &State, items: &[&Item]) -> Option<String> {
     let mut specs = items.iter().filter_map(|item| Some(&item.service()?.spec));
     let changed = specs.find(|spec| {
@@ -206,8 +207,8 @@ fn with_changed_volumes(state: &State, items: &[&Item]) -> Option<String> {
     Some(changed.name.clone())
 }
 
-/// Finds a foreign image that a deployer's value chooses. An admin's deployment runs and overwrites
-/// any image that the cluster has, also another stack's.
+/// Finds an image from outside the stack that a deployer's value selects. An admin's deployment can
+/// run and overwrite any image in the cluster, including another stack's.
 fn foreign_image(
     state: &State,
     stack: &str,
@@ -219,7 +220,7 @@ fn foreign_image(
     fillings.filter(|filling| chooses_image(filling, chosen)).find_map(|filling| {
         let mut services = items.iter().filter_map(|item| item.service());
         let image = &services.find(|it| it.spec.name == filling.service)?.spec.task.container.image;
-        // A node finds an image by its digest, whatever name stands before that.
+        // A node finds an image by its digest, and ignores the name before the digest.
         let name = if filling.text().contains('@') { image.as_str() } else { repository(image) };
         let is_known = present.iter().any(|it| repository(&it.spec.task.container.image) == name);
         let is_allowed = matches!(images::proof(state, stack, name), Ok(None));
@@ -229,7 +230,7 @@ fn foreign_image(
     })
 }
 
-/// Whether a deployer's value is more of an image's name than its tag.
+/// Whether a deployer's value determines more of an image reference than just its tag.
 fn chooses_image(filling: &Filling, chosen: &Chosen<'_>) -> bool {
     if filling.path != ["image"] {
         return false;

@@ -43,7 +43,7 @@ pub fn decide(
 struct Editor<'a> {
     draft: StackVariables,
     setter: Setter,
-    /// The variables that the current version has filled in outside of its secrets.
+    /// The variables that the current version has interpolated outside its secrets.
     in_services: BTreeSet<&'a VariableKey>,
     notes: Vec<String>,
     /// The bytes that the edit has written so far. They are checked against the size limit, because
@@ -76,7 +76,8 @@ impl Editor<'_> {
         Ok(())
     }
 
-    /// The variables that a name means. `.env` may be an `env_file` too, and is one file to users.
+    /// Returns the variables that a name refers to. There can be several: `.env` may also be an
+    /// `env_file`, and users see it as one file.
     fn places(&self, name: &str, file: Option<&str>) -> Result<Vec<VariableKey>, Failure> {
         let StackVariables { stack, values, files, .. } = &self.draft;
         let key = |file: &str| VariableKey { file: file.to_owned(), name: name.to_owned() };
@@ -131,8 +132,8 @@ impl Editor<'_> {
                 } else if piece.variable.as_ref() == Some(&key) {
                     piece.text = copy()?;
                     replaced = if value.0.is_empty() { 0 } else { piece.default_pieces };
-                    // The secret becomes due even if the value is unchanged, so that no answer
-                    // confirms a guess.
+                    // Mark the secret as pending even if the value is unchanged, so that the
+                    // response can't confirm a guessed value.
                     due_secrets.insert(name.clone());
                     is_in_secret = true;
                     is_shared |= piece.is_shared;
@@ -196,8 +197,8 @@ impl Editor<'_> {
     }
 }
 
-/// Checks the name and the value of a variable. No message quotes a wrong name, which may be a
-/// value in the wrong place.
+/// Checks a variable's name and value. No message quotes an invalid name, because it may be a value
+/// that was passed in the wrong position.
 fn check(name: &str, value: &str) -> Result<(), Failure> {
     let fits = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
     if name.is_empty() || !name.chars().all(fits) {

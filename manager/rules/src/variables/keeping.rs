@@ -1,7 +1,7 @@
-//! Carries today's stored values into the specs that a rollback returns to.
+//! Carries the current stored values over into the specs that a rollback restores.
 //!
-//! Any such value may be a password, which has been replaced for a reason. A variable that names an
-//! image is part of the release, so it goes back wherever it is used.
+//! Any stored value may be a password that was replaced for a reason. The exception is a variable
+//! that names an image: it is part of the release, so it is rolled back wherever it is used.
 
 use super::record;
 use shoal_model::cluster::Redacted;
@@ -15,15 +15,15 @@ use shoal_model::{Service, ServiceSpec};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Bounds the work of one rollback. Each changed text counts with its size and a charge for the
-/// search of its place.
+/// Limits the work of one rollback. Each changed text is charged its size, plus a cost for finding
+/// where it is used.
 const WORK_BYTES_MAX: usize = 16 << 20;
 const SEARCH_BYTES: usize = 8 << 10;
 
 type Values<'a> = BTreeMap<&'a VariableKey, &'a TextPiece>;
 
-/// What a service that has a new value says about whether that value counts now. A later variant
-/// outweighs an earlier one.
+/// What a service that uses a new value shows about whether that value is now in effect. A later
+/// variant outweighs an earlier one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Evidence {
     Suggests,
@@ -31,7 +31,8 @@ pub(crate) enum Evidence {
     Proves,
 }
 
-/// What a rollback that restores the secrets of the version with these `items` stores again.
+/// Returns the variables to store again when a rollback restores the secrets of the version with
+/// these `items`.
 pub fn restored(state: &State, stack: &str, items: &[Item]) -> Option<TakenVariables> {
     let stored = state.variables_of(stack)?;
     let used = items.iter().filter_map(Item::fillings).flatten().flat_map(Filling::variables);
@@ -41,8 +42,8 @@ pub fn restored(state: &State, stack: &str, items: &[Item]) -> Option<TakenVaria
     Some(TakenVariables { revision, values, ..TakenVariables::default() })
 }
 
-/// Gives the `items` of an earlier version today's values. Returns them, and warnings that name
-/// them.
+/// Puts the current values into the `items` of an earlier version. Returns the values, and warnings
+/// that list them.
 pub fn keep(
     state: &State,
     stack: &Stack,
@@ -57,7 +58,7 @@ pub fn keep(
     let mut keeper = Keeper::new(fillings.iter());
     let mut used = Vec::new();
     for filling in &mut fillings {
-        // Only a deployment of the files takes the stored name of an image again.
+        // A stored image name is used again only when the files are next deployed.
         for piece in &mut filling.pieces {
             piece.is_stored &= piece.variable.as_ref().is_none_or(|it| !keeper.images.contains(it));
         }
@@ -84,8 +85,8 @@ pub fn keep(
     ((!taken.used.is_empty()).then_some(taken), keeper.warnings())
 }
 
-/// The spec `old` for an automatic rollback of `service`, with the new values that another service
-/// has put in force.
+/// Returns the spec `old` for an automatic rollback of `service`, keeping the new values that
+/// another service has put into effect.
 pub(crate) fn with_values_in_force(
     state: &State,
     service: &Service,
@@ -108,7 +109,8 @@ pub(crate) fn with_values_in_force(
         }
     }
     strongest.retain(|_, said| matches!(said, Some(Evidence::Suggests | Evidence::Proves)));
-    // A database that shares a whole env file says nothing about the variables in it.
+    // That a database loads a whole shared env file is no evidence about the individual variables
+    // in it.
     own.retain(|key, _| key.file.is_empty() && strongest.contains_key(key));
     let before = stack.earlier.iter().rfind(|version| has_succeeded(version));
     let fillings = before.and_then(|before| record::fillings(state, before)).unwrap_or_default();
@@ -121,13 +123,13 @@ pub(crate) fn with_values_in_force(
     old
 }
 
-/// The values that count today.
+/// The values that are currently in effect.
 #[derive(Default)]
 struct Today<'a> {
-    /// The newest of each variable among the versions that have succeeded.
+    /// The newest value of each variable among the versions that have succeeded.
     proven: Values<'a>,
-    /// The values of later versions, by the services that have them. One of those may be the typo
-    /// with which its version has failed, so no other service gets it.
+    /// The values from later versions, keyed by the services that use them. Such a value may be the
+    /// typo that made its version fail, so no other service gets it.
     held: BTreeMap<&'a str, Values<'a>>,
 }
 
@@ -179,8 +181,8 @@ fn held_values<'a>(
     held
 }
 
-/// For a version that has recorded no interpolations: today's, where its environment has the same
-/// text around another value.
+/// Guesses the interpolations of a version that recorded none. It uses the current interpolations
+/// wherever the version's environment has the same text around a different value.
 fn guessed_fillings(state: &State, stack: &Stack, items: &[Item]) -> Vec<Filling> {
     let mut old = BTreeMap::new();
     for spec in items.iter().filter_map(|item| Some(&item.service()?.spec)) {
@@ -196,7 +198,7 @@ fn guessed_fillings(state: &State, stack: &Stack, items: &[Item]) -> Vec<Filling
     guessed
 }
 
-/// The filling with the one other value that makes `text` of it.
+/// Returns the interpolation with one value changed so that it produces `text`.
 fn with_other_value(filling: &Filling, mut text: &str) -> Option<Filling> {
     let mut other = filling.clone();
     let mut rest = other.pieces.as_mut_slice();
@@ -218,7 +220,7 @@ struct Keeper {
     /// The variables that name images.
     images: BTreeSet<VariableKey>,
     kept: BTreeSet<String>,
-    /// The variables that go back all the same, each with the key of the file where it does.
+    /// The variables that are rolled back anyway, each with the key in the file where that happens.
     lost: BTreeMap<String, String>,
     work_bytes: usize,
 }
@@ -229,7 +231,8 @@ impl Keeper {
         Self { images: images.map(|(key, _)| key.clone()).collect(), ..Self::default() }
     }
 
-    /// The filling with today's values, if those differ and `put` has found their place.
+    /// Returns the interpolation with the current values, if they differ and `put` has found where
+    /// they belong.
     fn carry<'a>(
         &mut self,
         old: &Filling,
@@ -356,22 +359,22 @@ fn put(
         ),
         _ => return false,
     };
-    // A deployer writes the interpolations, and may not set every label or option. So these only
-    // get a text that the service was allowed to have.
+    // A deployer can write the interpolations, but may not set every label or option. So labels and
+    // options get only a text that the service was already allowed to have.
     let now = now.filter(|now| **now == new.text());
     text.zip(now).map(|(text, now)| text.clone_from(now)).is_some()
 }
 
-/// A value with spaces or quotes may change how a line is split. So the new line counts if it gives
-/// the command of `today`, or if it has as many words as the old one.
+/// A value with spaces or quotes may change how a command line is split. So the new line is
+/// accepted only if it produces the command `today`, or has as many words as the old one.
 fn put_into_command(
     words: &mut Vec<String>,
     today: &[String],
     old: &Filling,
     new: &Filling,
 ) -> bool {
-    // A version does not record its compatibility mode, so each one counts that explains the old
-    // words.
+    // A version does not record its compatibility mode, so accept every mode that would produce the
+    // old words.
     let mut readings = Vec::new();
     for dialect in [Dialect::Compose, Dialect::Swarm] {
         let split = |it: &Filling| command_line::split(&it.text(), dialect).map(|(all, _)| all);
@@ -391,15 +394,16 @@ fn put_into_command(
     true
 }
 
-/// The text is one of the words, or a line that was split into all of them. A value that is within
-/// one word `today` stays so.
+/// The text is either one of the words, or a line that was split into all of them. A value that is
+/// within a single word in `today` stays within a single word.
 fn put_into_words(words: &mut Vec<String>, today: &[String], old: &Filling, new: &Filling) -> bool {
     let line = old.text();
     if let Some(word) = words.iter_mut().rfind(|word| **word == line) {
         *word = new.text();
         return true;
     }
-    // No word has a NUL byte. Quotes are gone, so each value is found by counting its occurrences.
+    // Join with NUL, which no word contains. The quotes were removed, so each value is located by
+    // counting its occurrences.
     let mut all = words.join("\0");
     let mut start = line.len();
     for (was, is) in old.pieces.iter().zip(&new.pieces).rev() {
@@ -420,7 +424,7 @@ fn put_into_words(words: &mut Vec<String>, today: &[String], old: &Filling, new:
     true
 }
 
-/// The resolved file no longer says what is deployed, so the template takes its place.
+/// The resolved file no longer matches what is deployed, so it is replaced by the template.
 fn drop_old_values_from_file(items: &mut Vec<Item>) {
     if items.iter().any(|item| matches!(item.content, Content::Template(_))) {
         items.retain(|item| !matches!(item.content, Content::File(_)));

@@ -1,12 +1,13 @@
 //! The variables that the cluster stores for a stack.
 //!
-//! The client reads the files and fills the variables in. `taking` stores what its deployment has
-//! taken, `editing` what a user sets, and `view` says what a deployer learns. `keeping` carries
-//! today's values into the specs of a rollback. `record` reads and writes the store for them all.
-//! `authors` keeps a deployer's value from an admin's rights.
+//! The client reads the files and interpolates the variables. `taking` stores the values that a
+//! deployment used, and `editing` the values that a user sets. `view` decides what a deployer may
+//! see. `keeping` carries the current values into the specs of a rollback. `record` reads and
+//! writes the store for all of them. `authors` prevents a deployer's value from gaining an admin's
+//! permissions.
 //!
-//! A value that only secrets use is kept only as a piece of their data, and never leaves the
-//! managers in another way than that data does.
+//! A value that only secrets use is stored only as part of their data, and leaves the managers only
+//! in the same ways as that data.
 
 pub mod authors;
 pub mod editing;

@@ -24,8 +24,9 @@ pub fn check_level(state: &State, items: &[Item]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives the secrets that come without data what users have set for them since their last
-/// deployment. This happens before the version is checked, so the data is the caller's own change.
+/// Fills secrets that the request has no data for with the values that users have set since their
+/// last deployment. This happens before the version is checked, so the data counts as the caller's
+/// own change.
 pub fn add_due_data(state: &State, request: &mut DeployStack) {
     let Some(stored) = state.variables_of(&request.name) else { return };
     let Some(taken) = request.variables.as_mut().filter(|_| request.restores.is_none()) else {
@@ -45,7 +46,7 @@ pub fn add_due_data(state: &State, request: &mut DeployStack) {
     }
 }
 
-/// The write that goes into the entry which commits the version with these `items`.
+/// Returns the variables write for the log entry that commits the version with these `items`.
 ///
 /// # Errors
 /// The variables have changed since the files were read, or the version would lose a value, or
@@ -77,7 +78,7 @@ pub fn write(
     }
     let has_deployers = access::has_deployers(state, stack);
     for value in &taken.values {
-        // To store a value of the cluster again is not to have reviewed it.
+        // Storing an existing value again doesn't count as reviewing it, so it keeps its author.
         let author = match chosen.get(&value.0) {
             Some(id) => Setter::Deployer(*id),
             None if request.restores.is_some() => Setter::of(Some(&draft), value, has_deployers),
@@ -119,20 +120,21 @@ pub fn write(
     record::write(state, draft, setter)
 }
 
-/// Whether a version would overwrite a change that its author has not seen. No deployer's change
-/// holds an admin up, or a loop of them could do so for ever.
+/// Whether a version would overwrite a change that its author has not seen. A deployer's change
+/// never blocks an admin, or repeated changes could block the admin for ever.
 fn conflicts(stored: Option<&StackVariables>, taken: &TakenVariables, setter: Setter) -> bool {
     let has_missed = match setter {
         Setter::Admin => stored.is_some_and(|stored| taken.revision < stored.admins_revision),
         Setter::Deployer(_) => taken.revision != stored.map_or(0, |stored| stored.meta.version.0),
     };
-    // A version that overwrites nothing counts as made before the other change.
+    // A version that overwrites nothing is treated as if it came before the other change.
     let has_due = stored.is_some_and(|stored| !stored.due_secrets.is_empty());
     has_missed && (has_due || !taken.values.is_empty() || !taken.removed.is_empty())
 }
 
-/// A client knows which variables had a value only if the current version has recorded them. If it
-/// has not, the services themselves show what a blank would erase.
+/// Checks that no blank erases an existing value. A client knows which variables had a value only
+/// if the current version recorded them. Otherwise the services' specs show what a blank would
+/// erase.
 fn check_blanks(
     state: &State,
     stack: &str,

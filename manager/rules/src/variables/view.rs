@@ -11,7 +11,7 @@ use shoal_model::{Secret, codec};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An answer leaves out the oldest interpolations beyond this.
+/// The size limit for the interpolations in a response. Beyond it, the oldest are omitted.
 const FILLINGS_BYTES_MAX: usize = 3 << 20;
 
 /// The variables of the stack with this name, which need not exist.
@@ -55,8 +55,8 @@ pub fn of_stack(state: &State, name: &str) -> VariablesView {
     view
 }
 
-/// The names of the stack's secrets that have another fingerprint. Data that waits for the next
-/// deployment counts as the secret's.
+/// Returns the names of the stack's secrets whose fingerprint differs. Data that is pending for the
+/// next deployment counts as the secret's data.
 pub fn differing_secrets(
     state: &State,
     stack: &str,
@@ -77,8 +77,8 @@ fn own_secrets<'a>(state: &'a State, stack: &'a str) -> impl Iterator<Item = &'a
     all.filter(move |it| it.spec.kind == SecretKind::Secret && it.stack() == Some(stack))
 }
 
-/// Marks as pending each value that only a failed deployment has brought, because it has not
-/// reached all of its services.
+/// Marks each value that only a failed deployment has used as pending, because it has not reached
+/// all of its services.
 fn doubt_after_failure(state: &State, stored: &StackVariables, all: &mut [VariableState]) {
     let stack = state.stack_by_name(&stored.stack);
     let Some(stack) = stack.filter(|it| it.current.state == DeploymentState::Failed) else {

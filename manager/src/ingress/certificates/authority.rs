@@ -6,8 +6,8 @@ use rustls_pki_types::PrivatePkcs8KeyDer;
 use shoal_model::ingress::certificate;
 use shoal_model::primitives::error;
 
-/// Whether the CA says that the key opens no account. To a request with a key that was replaced, it
-/// only answers that the request is malformed.
+/// Whether the CA says that no account exists for the key. A normal request with a replaced key
+/// gets only a "malformed" error, so this has to be asked separately.
 pub(super) async fn disowns(web: &Web, account: &certificate::Account) -> bool {
     let der = PrivatePkcs8KeyDer::from(account.key_der.0.clone());
     let Ok(key) = Key::from_pkcs8_der(der.clone_key()) else { return false };
@@ -21,8 +21,8 @@ pub(super) fn is_kind(problem: &Problem, kind: &str) -> bool {
     problem.r#type.as_deref().and_then(|it| it.rsplit(':').next()) == Some(kind)
 }
 
-/// Whether the same request would be refused again. A status without a problem's type may come from
-/// a server in front of the CA, and proves nothing.
+/// Whether the same request would be rejected again. An error status without an ACME problem type
+/// may come from a server in front of the CA, and proves nothing.
 pub(super) fn is_final(err: &Error) -> bool {
     matches!(err, Error::Api(problem) if problem.r#type.is_some()
         && !is_kind(problem, "badNonce")
@@ -36,7 +36,7 @@ pub(super) fn may_be_due_to_the_request(err: &Error) -> bool {
     is_internal || is_final(err) || is_gone(err) || matches!(err, Error::Unsupported(_))
 }
 
-/// Whether the object that was asked for does not exist, whoever says so.
+/// Whether the requested object does not exist, whichever server reports that.
 pub(super) fn is_gone(err: &Error) -> bool {
     matches!(err, Error::Api(problem) if matches!(problem.status, Some(404 | 410)))
 }

@@ -47,7 +47,7 @@ pub(crate) struct CertificateController {
     own: Option<Vec<Site>>,
     /// Each attempt returns its kind of work, and the pause before the next attempt of that kind.
     attempts: Jobs<CertificateId, (Work, Duration)>,
-    /// Waits that protect no CA rate limit, so that a new leader may forget them.
+    /// Retry delays that protect no CA rate limit, and so need not survive a leader change.
     pauses: BTreeMap<(CertificateId, Work), Instant>,
     registration: Arc<Mutex<()>>,
 }
@@ -95,7 +95,7 @@ impl Reconciler for CertificateController {
         if pass.actions.is_empty() {
             self.start_due(state, now.wall, &mut pass);
         } else {
-            // Attempts begin only from a view that holds these writes.
+            // Attempts start only from a view that contains these writes, so run another pass.
             pass.wake_after(Duration::ZERO);
         }
         pass
@@ -176,7 +176,7 @@ impl CertificateController {
                 (wait, _) => pass.wake_after(wait),
             }
         }
-        // Names without trouble go first, so that many broken ones delay no renewal.
+        // Names without errors go first, so that many failing names can't delay a renewal.
         due.sort_by_key(|(work, waiting, _)| (*work, *waiting));
         for (work, _, certificate) in due.into_iter().take(ATTEMPTS_MAX - self.attempts.len()) {
             let settings = settings.clone();

@@ -1,9 +1,9 @@
 //! Writes the TXT record of a DNS-01 challenge: at the cluster's provider of DNS, or through a
 //! hook.
 //!
-//! DNS applies no wildcard to a name once a record exists below it (RFC 4592). So a record at
-//! `_acme-challenge` would take the address from a name that lives on a wildcard. The value then
-//! goes to that wildcard, which answers for `_acme-challenge` too.
+//! A DNS wildcard no longer matches a name once a record exists below that name (RFC 4592). So a
+//! record at `_acme-challenge` would remove the address of a host that resolves through a wildcard.
+//! For such a host, the value is written to the wildcard, which also matches `_acme-challenge`.
 
 use crate::context::Context;
 use crate::dns_providers::{AccessError, Dns, Edit, ProviderError, Zone, secret_text};
@@ -30,9 +30,9 @@ pub(super) struct Proof<'a> {
 /// Where the value was written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ProofRecord {
-    /// At `_acme-challenge`, or at the end of its aliases.
+    /// At `_acme-challenge`, or at the end of its CNAME chain.
     Own,
-    /// At a wildcard. It counts only for as long as the host has no records of its own.
+    /// At a wildcard. This works only while the host has no records of its own.
     Wildcard,
 }
 
@@ -97,7 +97,7 @@ impl Proof<'_> {
         done.map_err(|why| RecordError { record: self.record(), why })
     }
 
-    /// The CA follows aliases, so the record belongs at their end.
+    /// The CA follows CNAMEs, so the record belongs at the end of the chain.
     async fn write(self, provider: &DnsProvider, context: &Context) -> Result<ProofRecord, Cause> {
         let dns = context.providers.dns_at(provider, &context.store.view(), &context.clock)?;
         let (zone, name) = dns.follow_aliases(&self.record()).await?;
@@ -125,9 +125,9 @@ impl Proof<'_> {
                         wildcard,
                     });
                 }
-                // The provider's key may be limited to `_acme-challenge`, so the value is written
-                // there after all. The name then has no address during the proof, which is better
-                // than a certificate that expires.
+                // The provider's key may be limited to `_acme-challenge`, so write the value there
+                // after all. The host then has no address during the challenge, which is better
+                // than letting its certificate expire.
                 Err(ProviderError::Denied { .. }) => {
                     warn!(
                         name = self.domain(),
@@ -141,8 +141,8 @@ impl Proof<'_> {
         Ok(ProofRecord::Own)
     }
 
-    /// Whether the host's domain does not exist, so that the wildcard with these records answers
-    /// for all below it.
+    /// Whether the host's name does not exist in DNS, so that the wildcard with these records
+    /// matches all names below it.
     async fn lives_on(
         self,
         dns: &Dns,
@@ -186,7 +186,8 @@ impl Proof<'_> {
         }
     }
 
-    /// The protocol is that of lego's provider `httpreq`, for which servers exist.
+    /// Calls the hook with the protocol of lego's `httpreq` provider, for which servers already
+    /// exist.
     async fn call(
         self,
         context: &Context,

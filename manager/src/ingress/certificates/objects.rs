@@ -1,5 +1,5 @@
-//! Keeps one certificate object for each host of the routes, and fills those that need no outside
-//! CA.
+//! Keeps one certificate object for each route host name, and supplies the certificates that need
+//! no external CA.
 
 use super::settings::issuers_write;
 use super::{plan, wildcard};
@@ -61,7 +61,7 @@ pub(super) fn align(
             }
             let Some(root) = &issuers.local_root else { continue };
             next.issued = Some(site::issue_local(root, host, now)?);
-            // Nobody reads revocations of the local CA.
+            // No client checks the local CA's revocations.
             next.exposed.clear();
         }
         pass.actions.push(write(next));
@@ -86,7 +86,8 @@ fn supply(
 ) -> (CertificateSource, Option<Issued>) {
     let own = plan::best_own(own, host, now);
     let source = plan::source_of(host, own, settings);
-    // Ingress nodes have the key of a wildcard, so the access port orders its own.
+    // Ingress nodes have a wildcard certificate's private key, so the access port orders its own
+    // certificate.
     let may_share =
         source.is_ordered() && state.feature_level() >= level::V0_2 && !state.is_port_name(host);
     let Some(name) = wildcard::above(host).filter(|name| may_share && hosts.contains(name)) else {
@@ -99,8 +100,8 @@ fn supply(
     (if is_relied_on { CertificateSource::Wildcard(name) } else { source }, copy)
 }
 
-/// The object of a host that a route needs. With a new source it keeps what it serves, and forgets
-/// its order.
+/// Returns the certificate object for a host that a route needs. If its source changes, it keeps
+/// the certificate that it serves, and drops its ACME order.
 fn with_source(
     stored: Option<&Certificate>,
     host: &str,
@@ -138,8 +139,8 @@ fn with_source(
     }
 }
 
-/// What a CA gave or refused is remembered, so that removing and deploying a stack again and again
-/// orders nothing new.
+/// Keeps what the CA has issued or refused, so that repeatedly removing and deploying a stack
+/// places no new orders.
 fn retire(certificate: &Certificate, now: Timestamp, pass: &mut Pass) {
     const DAY: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
     let ordered = certificate

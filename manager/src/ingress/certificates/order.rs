@@ -61,8 +61,8 @@ impl Attempt {
         Self { context, certificate, settings, web, registration }
     }
 
-    /// Takes the order as far as it goes, and stores the result. Returns a pause that this leader
-    /// keeps in memory.
+    /// Advances the ACME order as far as possible, and stores the result. Returns a retry delay,
+    /// which this leader keeps only in memory.
     pub(super) async fn order(mut self) -> Duration {
         let setback = match self.advance().await {
             Ok(()) => return Duration::ZERO,
@@ -85,7 +85,7 @@ impl Attempt {
         }
     }
 
-    /// Asks the CA when to renew (RFC 9773). Returns the pause before the next question.
+    /// Asks the CA when to renew (RFC 9773). Returns the delay before the next query.
     pub(super) async fn advise(mut self) -> Duration {
         let Some(issued) = self.certificate.issued.clone() else { return STORE_PAUSE };
         let usual = plan::advice_pause(&issued, None);
@@ -112,7 +112,8 @@ impl Attempt {
         saved.map_or(STORE_PAUSE, |()| plan::advice_pause(&issued, Some(asked)))
     }
 
-    /// Revokes an exposed certificate that has a successor. Returns the pause before the next one.
+    /// Revokes a certificate whose key was exposed, once it has been replaced. Returns the delay
+    /// before the next revocation.
     pub(super) async fn revoke(mut self) -> Duration {
         let Some(leaf) = self.certificate.revocable().cloned() else { return STORE_PAUSE };
         // No client must get a certificate that is revoked, and other hosts may have had copies of
@@ -210,9 +211,9 @@ impl Attempt {
             current.filter(|issued| issued.source == self.certificate.source).and_then(renewal_id);
         let placed = match replaced {
             None => account.new_order(&plain()).await,
-            // A CA may not support naming the certificate that an order replaces, or may count an
-            // order that we have lost as its replacement. One that can't find that certificate may
-            // answer with an internal error each time.
+            // A CA may not support the `replaces` field, or may treat an order that we have lost as
+            // the certificate's replacement. A CA that can't find the replaced certificate may
+            // return an internal error every time.
             Some(id) => match account.new_order(&plain().replaces(id)).await {
                 Err(err) if may_be_due_to_the_request(&err) => account.new_order(&plain()).await,
                 placed => placed,
@@ -223,7 +224,7 @@ impl Attempt {
                 let order = Order { url: order.url().to_owned(), key_der, challenge: None };
                 self.save(|it| it.order = Some(order.clone())).await?;
             }
-            // The CA is busy and has made no order, so its own wait is enough.
+            // The CA is busy and has created no order, so the delay that it requests is enough.
             Err(err @ Error::Api(_)) if !is_final(err) && !is_gone(err) => {
                 self.save(|it| (it.orders, it.ordered_at) = before).await?;
             }
@@ -331,7 +332,8 @@ impl Attempt {
         }
     }
 
-    /// Looks at the challenge as the CA will, since each failure there counts towards a limit.
+    /// Checks the challenge as the CA will, because each failed validation at the CA counts towards
+    /// a rate limit.
     async fn check(&self) -> Result<(), Setback> {
         let is_heeded = !self.settings.skips_check
             && plan::heeds_check(&self.certificate, self.context.clock.now());
@@ -346,7 +348,7 @@ impl Attempt {
         })
     }
 
-    /// The settings of DNS, if this name is proved that way.
+    /// Returns the DNS settings, if this name is validated with DNS-01.
     fn dns(&self) -> Option<&DnsSettings> {
         let is_wildcard = self.certificate.name.starts_with("*.");
         self.settings.dns.as_ref().filter(|dns| dns.is_for_all || is_wildcard)
@@ -423,9 +425,9 @@ impl Attempt {
         Ok(account)
     }
 
-    /// The setback for an order that can't be made or read. An account that the CA has dropped is
-    /// forgotten. So is one whose key was replaced, as after the restore of a backup from before a
-    /// rotation.
+    /// Returns the error for an order that can't be created or read. An account that the CA has
+    /// dropped is forgotten. So is an account whose key was replaced, for example after restoring a
+    /// backup from before a key rotation.
     async fn lost(&self, err: &Error) -> Setback {
         let state = self.context.store.view();
         let account = state.issuers().and_then(|issuers| issuers.account.as_ref());

@@ -13,24 +13,24 @@ use std::time::Duration;
 const MINUTE: Duration = Duration::from_secs(60);
 const MESSAGE_CHARS_MAX: usize = 700;
 
-/// The minutes between an order and the next, by the number of orders in a row. The second order
-/// needs no wait, so that a new leader replaces a lost order at once. No hour has five orders,
-/// because Let's Encrypt allows five failures an hour.
+/// The minutes between one ACME order and the next, by the number of consecutive orders. The second
+/// order needs no wait, so that a new leader replaces a lost order immediately. There are never
+/// five orders in one hour, because Let's Encrypt allows five failures per hour.
 const ORDER_PAUSES: [u32; 7] = [0, 0, 5, 15, 45, 120, 360];
 
-/// How long the leader believes its own check of a name. Then the CA decides, since the leader may
-/// be unable to reach its own public address.
+/// The minimum time for which the leader's own failed check of a name delays an order. After that
+/// the CA decides, because the leader may be unable to reach its own public address.
 const CHECK_GRACE_MIN: Duration = Duration::from_secs(600);
 
 /// Why an attempt ended without a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Setback {
-    /// The store took no write. That says nothing about the certificate.
+    /// The write to the store failed. That says nothing about the certificate.
     Store,
     /// The challenge can't be fetched yet. The CA has not been asked to fetch it, so checking again
     /// counts towards none of its limits.
     Unreachable(String),
-    /// The order, if there is one, is still good.
+    /// A temporary failure. The order, if there is one, is still valid.
     Passing(String),
     /// The order is lost.
     Refused(String),
@@ -53,7 +53,7 @@ pub(super) fn own_certificates(state: &State) -> Vec<Site> {
     state.secrets().filter(|it| is_offered(it)).filter_map(|secret| read(secret)).collect()
 }
 
-/// Among the certificates in secrets that cover the host, the one that has begun and lasts longest.
+/// Returns the certificate from a secret that covers the host, is already valid, and expires last.
 pub(super) fn best_own<'a>(own: &'a [Site], host: &str, now: Timestamp) -> Option<&'a Issued> {
     let fitting = own.iter().filter(|site| site.names.iter().any(|name| covers(name, host)));
     fitting.map(|site| &site.issued).max_by_key(|it| (it.not_before <= now, it.not_after))
@@ -92,7 +92,8 @@ pub(super) fn due_at(certificate: &Certificate) -> Timestamp {
     current.map_or(Timestamp(0), |issued| issued.renew_at)
 }
 
-/// When the leader may next work on an order. New settings end every wait.
+/// Returns when the leader may next work on an ACME order. A change of the settings cancels every
+/// wait.
 pub(super) fn attempt_at(certificate: &Certificate, settings_changed_at: Timestamp) -> Timestamp {
     let trouble =
         certificate.trouble.as_ref().filter(|trouble| trouble.last_at >= settings_changed_at);
@@ -105,9 +106,9 @@ pub(super) fn attempt_at(certificate: &Certificate, settings_changed_at: Timesta
     retry_at.max(due_at).max(if is_paced { next_order_at(certificate) } else { Timestamp(0) })
 }
 
-/// Whether the last order gave a certificate that was in use for a quarter of its life. The next
-/// order then begins a new row. A CA that wants each certificate replaced at once is asked ever
-/// more slowly.
+/// Whether the last order produced a certificate that was in use for a quarter of its lifetime. If
+/// so, the count of consecutive orders restarts. So a CA that wants each certificate replaced
+/// immediately gets orders at growing intervals.
 pub(super) fn has_lived(certificate: &Certificate, at: Timestamp) -> bool {
     certificate.issued.as_ref().is_some_and(|issued| {
         let quarter = issued.not_after.since(issued.not_before) / 4;
@@ -121,8 +122,8 @@ fn next_order_at(certificate: &Certificate) -> Timestamp {
     certificate.ordered_at.plus(MINUTE * ORDER_PAUSES[row])
 }
 
-/// Whether the leader's own check may still hold the order back. It may until the next order is
-/// allowed, so a name that is corrected never waits for a pause to end.
+/// Whether the leader's own check may still delay the order. It may do so at least until the next
+/// order is allowed, so that a name that is fixed meanwhile never has to wait for a retry delay.
 pub(super) fn heeds_check(certificate: &Certificate, now: Timestamp) -> bool {
     now < next_order_at(certificate).max(certificate.ordered_at.plus(CHECK_GRACE_MIN))
 }
@@ -163,11 +164,11 @@ pub(super) fn record(
     certificate.trouble = Some(Trouble { message, since, last_at: now, retry_at });
 }
 
-/// The moment of renewal within the CA's window. The serial number chooses it, so that all leaders
-/// agree.
+/// Returns the renewal time within the CA's window. It is derived from the serial number, so that
+/// all leaders agree.
 pub(super) fn moment_in(issued: &Issued, start: Timestamp, end: Timestamp) -> Timestamp {
     let draw = u32::from(shoal_transport::ca::sha256(issued.serial.as_bytes())[0]);
-    // However late the window is, time must remain to get over a failure.
+    // However late the window is, leave enough time to recover from a failure.
     let life = issued.not_after.since(issued.not_before);
     start.plus(end.since(start) / 256 * draw).min(issued.not_before.plus(life / 6 * 5))
 }

@@ -24,8 +24,8 @@ use shoal_transport::ca::site;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How long a rotation waits for the ACME CA. It is below the 20 s for which a manager that
-/// forwards a request waits for its answer.
+/// How long a rotation waits for the ACME CA. It is below the 20 s timeout of a manager that
+/// forwards a request.
 const AUTHORITY_WAIT_MAX: Duration = Duration::from_secs(15);
 /// Maximum number of certificates in one entry.
 const WRITES_MAX: usize = 50;
@@ -48,8 +48,8 @@ pub(crate) async fn rotate(
     }
 }
 
-/// A warning for each host that has a secret's certificate now, while one that was ordered for it
-/// has not expired.
+/// Returns a warning for each host that now uses a certificate from a secret, while a certificate
+/// that was ordered for it earlier is still valid.
 fn left_behind(state: &State, now: Timestamp) -> Vec<String> {
     let own =
         state.certificates().filter(|stored| matches!(stored.source, CertificateSource::Secret(_)));
@@ -148,7 +148,8 @@ async fn expose_all(
     Ok(())
 }
 
-/// The certificate with its successor due now. It is served until then, unless no route needs it.
+/// Returns the certificate with its replacement due now. It is served until it is replaced, unless
+/// no route needs it.
 fn exposed(stored: &Certificate, now: Timestamp) -> Certificate {
     // A pending order is dropped, because its key is exposed too.
     let mut certificate =
@@ -171,8 +172,8 @@ fn exposed(stored: &Certificate, now: Timestamp) -> Certificate {
     certificate
 }
 
-/// The account stays, with a new key. Its binding, its limits and the CAA records that name it are
-/// then still good.
+/// Replaces the ACME account's key but keeps the account, so that its binding, its rate limits and
+/// the CAA records that refer to it remain valid.
 async fn rotate_account(context: &Context, state: &State) -> Result<Vec<String>, Failure> {
     let Some(issuers) = state.issuers() else { return Ok(Vec::new()) };
     let Some(account) = &issuers.account else { return Ok(Vec::new()) };
@@ -198,8 +199,8 @@ async fn rotate_account(context: &Context, state: &State) -> Result<Vec<String>,
     Ok(Vec::from_iter(warning))
 }
 
-/// The account's new key, as PKCS#8 DER. `None`: the CA takes none, and the old one is worth
-/// nothing any more.
+/// Returns the account's new key, as PKCS#8 DER. `None` if the CA accepts no new key, and the old
+/// key is no longer usable.
 async fn change_key(web: &Web, stored: &Account) -> Result<Option<Vec<u8>>, Error> {
     let builder = instant_acme::Account::builder_with_http(Box::new(web.clone()));
     let key = PrivatePkcs8KeyDer::from(stored.key_der.0.clone());
@@ -216,8 +217,8 @@ async fn change_key(web: &Web, stored: &Account) -> Result<Option<Vec<u8>>, Erro
     if disowns(web, stored).await { Ok(None) } else { Err(err) }
 }
 
-/// Stores `next` in the place of `old`. An account that somebody else has stored meanwhile is not
-/// forgotten.
+/// Replaces the account `old` with `next`. If `next` is `None`, an account that was stored
+/// concurrently is kept.
 pub(super) async fn replace_account(
     context: &Context,
     old: &Account,

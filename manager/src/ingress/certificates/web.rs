@@ -1,4 +1,4 @@
-//! HTTP for orders: requests to the CA, and the leader's own look at a challenge.
+//! HTTP for ACME orders: requests to the CA, and the leader's own check of a challenge.
 
 use crate::dns_providers::retry_after_seconds;
 use bytes::Bytes;
@@ -42,7 +42,7 @@ impl Web {
         Duration::from_secs(self.asked_wait.load(Ordering::Relaxed))
     }
 
-    /// Notes a wait that the provider of DNS has asked for.
+    /// Records a retry delay that the DNS provider has requested.
     pub(super) fn ask_wait(&self, wait: Duration) {
         self.asked_wait.fetch_max(wait.as_secs_f64().ceil() as u64, Ordering::Relaxed);
     }
@@ -81,8 +81,7 @@ impl HttpClient for Web {
                 .headers
                 .remove(RETRY_AFTER)
                 .and_then(|header| retry_after_seconds(header.to_str().ok()?));
-            // The library adds the value to the time without a check, so it only gets a bounded
-            // one.
+            // The library adds this value to the current time without an overflow check, so cap it.
             let wait = wait.map(|seconds| seconds.min(30 * 24 * 3600));
             parts
                 .headers
@@ -121,8 +120,8 @@ pub(super) enum CheckError {
     Silent { addresses: String },
 }
 
-/// Fetches a challenge from each address of the host, as the CA will. An address that does not
-/// answer is forgiven if another does: the leader may lack IPv6, and CAs fall back too.
+/// Fetches a challenge from each of the host's addresses, as the CA will. An address that does not
+/// respond is ignored if another one does: the leader may lack IPv6, and CAs fall back too.
 pub(super) async fn check(host: &str, token: &str, answer: &str) -> Result<(), CheckError> {
     let found = timeout(CHECK_TIMEOUT * 2, tokio::net::lookup_host((host, 80))).await;
     let found = found.ok().and_then(Result::ok).into_iter().flatten();
@@ -152,7 +151,7 @@ pub(super) async fn check(host: &str, token: &str, answer: &str) -> Result<(), C
     Err(CheckError::Silent { addresses: addresses.join(", ") })
 }
 
-/// The body of the answer, or an empty one for any answer that can't be a challenge's.
+/// Returns the response body, or an empty body for any response that can't be a challenge response.
 async fn fetch(client: &Client, ip: IpAddr, host: &str, path: &str) -> Result<Bytes, AnyError> {
     let url = Url::parse(&format!("http://{}{path}", SocketAddr::new(ip, 80)))?;
     let method = Method::GET;

@@ -11,13 +11,13 @@ use shoal_model::ingress::certificate::{
 };
 use std::time::Duration;
 
-/// A host waits for a wildcard's first certificate through this many orders. Later ones come only
-/// after pauses.
+/// How many orders for a wildcard's first certificate a host waits for. Later orders are placed
+/// only after delays.
 const AWAITED_ORDERS_MAX: u32 = 2;
 
-/// A host also waits while the wildcard's order is tried again within this time of its first
-/// failure. Otherwise one lost request would cost an order for every name below the wildcard, and
-/// CAs limit those.
+/// A host also waits while the wildcard's order is being retried, for up to this long after its
+/// first failure. Otherwise one lost request would cause an order for every name below the
+/// wildcard, and CAs rate-limit orders.
 const AWAITED_TROUBLE_MAX: Duration = Duration::from_secs(15);
 
 /// The wildcard that would cover `host`.
@@ -26,10 +26,11 @@ pub(super) fn above(host: &str) -> Option<String> {
     (first != "*").then(|| format!("*.{parent}"))
 }
 
-/// Whether the host orders nothing, because of a wildcard that a route needs. Both objects may not
-/// exist yet.
+/// Whether the host relies on the certificate of a wildcard that a route needs, and so places no
+/// order of its own. The certificate objects of both may not exist yet.
 ///
-/// A host keeps a certificate of its own until that is due, and finishes an order that goes well.
+/// A host keeps its own certificate until its renewal is due, and completes an order that is not
+/// failing.
 pub(super) fn is_relied_on(
     wildcard: Option<&Certificate>,
     host: Option<&Certificate>,
@@ -42,8 +43,8 @@ pub(super) fn is_relied_on(
     });
     let wildcard = wildcard.filter(|wildcard| wildcard.source == source);
     let issued = wildcard.and_then(|wildcard| wildcard.issued.as_ref());
-    // Every renewal is due by five sixths of the life. The last sixth is the host's time to get its
-    // own.
+    // Every renewal is due by five sixths of the lifetime. The host uses the last sixth to get its
+    // own certificate.
     let lasts = issued.filter(|issued| issued.source == source).is_some_and(|issued| {
         issued.not_after.since(now) > issued.not_after.since(issued.not_before) / 6
     });

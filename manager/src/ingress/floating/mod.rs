@@ -1,9 +1,9 @@
 //! The leader's loop for floating IPs. `shoal_rules::ingress::floating` makes its decisions.
 //!
-//! While there is an address, each ingress node gets its orders once a second, and at once when
-//! they change. Before each order the leader makes sure that it still leads, so an owner can take
-//! any order as a confirmation. A new owner is stored before any node or provider hears of it.
-//! `provider` makes the calls to Hetzner and to hooks.
+//! While any floating IP exists, each ingress node gets its instructions once a second, and
+//! immediately when they change. The leader confirms its leadership before each message, so an
+//! owner can treat any message as a confirmation. A new owner is stored before any node or provider
+//! is told. `provider` makes the calls to Hetzner and to hooks.
 
 mod provider;
 
@@ -37,7 +37,7 @@ const SHUN_FOR: Duration = Duration::from_secs(30);
 /// calls for an address.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// How often Hetzner is asked whether an address is still where it belongs.
+/// How often Hetzner is queried to check that an address is still assigned to the right server.
 const RECHECK_PERIOD: Duration = Duration::from_secs(60);
 
 type Orders = BTreeMap<IpAddr, AddressOrder>;
@@ -63,7 +63,7 @@ struct FloatingLoop {
     context: Context,
     nodes: Nodes,
     contacts: BTreeMap<NodeId, Contact>,
-    /// A job gives `None` if the node has not answered.
+    /// A job returns `None` if the node did not respond.
     asking: Jobs<NodeId, Option<FloatingReport>>,
     calls: BTreeMap<IpAddr, Call>,
     calling: Jobs<IpAddr, Outcome>,
@@ -71,9 +71,9 @@ struct FloatingLoop {
     shunned: BTreeMap<(IpAddr, NodeId), Instant>,
 }
 
-/// The exchange with one node.
+/// The state of the communication with one node.
 struct Contact {
-    /// The last orders that were sent.
+    /// The last instructions that were sent.
     sent: Orders,
     repeat_at: Instant,
     answers: BTreeMap<IpAddr, Answer>,
@@ -134,7 +134,7 @@ impl Reconciler for FloatingLoop {
             };
         }
         let mut pass = Pass::default();
-        // Orders follow only from what is stored. The write causes the next pass.
+        // Instructions are derived only from stored state. The write triggers the next pass.
         if changed != stored {
             pass.actions.extend(ingress::write(state, changed));
             return pass;
@@ -194,8 +194,8 @@ impl FloatingLoop {
                 pass.wake_after(contact.repeat_at - now);
                 continue;
             }
-            // What a node has said of an address is void once it is told to take it, or to put it
-            // elsewhere.
+            // A node's report about an address is obsolete once the node is told to take the
+            // address, or to configure it elsewhere.
             contact.answers.retain(|address, _| {
                 contact.sent.get(address).zip(orders.get(address)).is_some_and(|(old, new)| {
                     old.place == new.place && (old.role.has_address() || !new.role.has_address())
@@ -232,7 +232,7 @@ impl FloatingLoop {
         }
     }
 
-    /// A call is never cut short, because the provider might carry it out after the next one.
+    /// A call is never cancelled, because the provider might still execute it after the next call.
     fn call_providers(&mut self, state: &State, ingress_nodes: &Entrance) {
         let now = Instant::now();
         self.calls.retain(|address, _| {
@@ -308,7 +308,7 @@ fn candidates(state: &State, ingress_nodes: &Entrance) -> BTreeMap<NodeId, Vec<I
     nodes.map(|node| (node.id, ingress::own_addresses(ingress_nodes, node))).collect()
 }
 
-/// Gives a node its orders, if this manager still leads.
+/// Sends a node its instructions, if this manager is still the leader.
 async fn ask(
     context: Context,
     nodes: Nodes,

@@ -61,7 +61,8 @@ impl CallError {
     }
 }
 
-/// Refuses a mover with which no call could succeed. It asks nobody.
+/// Rejects provider settings (`mover`) with which no call could succeed. It makes no network
+/// request.
 pub(crate) fn check_mover(state: &State, mover: &Mover) -> Result<(), Failure> {
     match mover {
         Mover::Link { .. } => Ok(()),
@@ -212,7 +213,7 @@ fn server_with(servers: &[Value], addresses: &[IpAddr]) -> Option<u64> {
     })
 }
 
-/// Hetzner writes an IPv4 address as it is, and for IPv6 a network of 64 bits.
+/// Hetzner lists an IPv4 address as it is, and an IPv6 address as a /64 network.
 fn covers(written: &Value, address: IpAddr) -> bool {
     let text = written.as_str().unwrap_or_default();
     text.parse::<IpAddr>().is_ok_and(|single| single == address)

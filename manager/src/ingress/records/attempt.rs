@@ -55,7 +55,8 @@ impl Attempt {
             found => found?,
         };
         let found = self.look(&dns, &zone).await?;
-        // The look may have waited for its turn, so the plan takes the target of this moment.
+        // Reading the records may have been delayed by the rate limit, so plan against the current
+        // target.
         let now = self.context.clock.now();
         let decide = |state: &State, name: &mut DnsName| {
             let plan = dns_records::plan(name, &goal(state, name, &found, now)?, &found);
@@ -103,7 +104,8 @@ impl Attempt {
         if self.save(decide).await? == Some(true) { Err(err.into()) } else { Ok(()) }
     }
 
-    /// Changes the newest version of the name. Returns `None` if that is gone, or if `change` does.
+    /// Changes the newest version of the name's object. Returns `None` if the object no longer
+    /// exists, or if `change` returns `None`.
     ///
     /// It fails on a manager that no longer leads, even if nothing changes.
     async fn save<T: Send>(
@@ -125,7 +127,7 @@ impl Attempt {
     }
 }
 
-/// `None` if the name is no longer the leader's to keep.
+/// Returns `None` if the leader no longer manages the name.
 fn goal(state: &State, name: &DnsName, found: &Found, now: Timestamp) -> Option<Goal> {
     let settings = dns_records::settings(state).filter(|settings| settings.manages(&name.name))?;
     let wildcard = found.wildcard.as_ref();

@@ -20,16 +20,16 @@ use tokio::time::Instant;
 /// Maximum number of names that are worked on at once.
 const ATTEMPTS_MAX: usize = 8;
 
-/// The least time between two routine reviews of records, which no change has called for. It bounds
-/// their cost, however many names there are.
+/// The minimum time between two routine reviews of records, that is, reviews that no change has
+/// triggered. It limits their cost, however many names there are.
 const REVIEW_SPACING: Duration = Duration::from_secs(10);
-/// How often the records of a name are reviewed if the name is in order or in no zone. For a name
-/// that the user is about to fix, `TAKEN_REVIEW_PERIOD` applies.
+/// How often a name's records are reviewed if they are correct, or the name is in no zone. For a
+/// name that the user is about to fix, `TAKEN_REVIEW_PERIOD` applies.
 const REVIEW_PERIOD: Duration = Duration::from_secs(300);
 const TAKEN_REVIEW_PERIOD: Duration = Duration::from_secs(30);
 
-/// The pauses after a failure that is likely to pass. After one that needs the user,
-/// `LASTING_BACKOFF` applies.
+/// The backoff after a temporary failure. After a failure that the user must fix, `LASTING_BACKOFF`
+/// applies.
 const PASSING_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 const LASTING_BACKOFF: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 
@@ -41,8 +41,8 @@ pub(crate) struct RecordController {
     attempts: Jobs<DnsNameId, Result<(), Setback>>,
     /// The last attempt at each name in this term.
     tried: BTreeMap<DnsNameId, Tried>,
-    /// The names whose last look may no longer hold, as after a change of the provider or its
-    /// token.
+    /// The names whose last check may be out of date, for example after a change of the provider or
+    /// its token.
     doubted: BTreeSet<DnsNameId>,
     next_review: Instant,
 }
@@ -122,8 +122,8 @@ impl Reconciler for RecordController {
         if pass.actions.is_empty() {
             self.start_due(state, settings, now.wall, &mut pass);
         } else {
-            // A name whose route has returned must not lose its records, so attempts begin only
-            // after these writes.
+            // Start attempts only after these writes, so that a name whose route was added again
+            // doesn't lose its records.
             pass.wake_after(Duration::ZERO);
         }
         pass
@@ -133,7 +133,7 @@ impl Reconciler for RecordController {
 /// `None` if the change does not concern the records.
 fn outdated_by(change: &Change, state: &State) -> Option<Outdated> {
     if let Some(Entity::Entrance(_)) = change.newest() {
-        // Changes of routes are not noted while the records are off.
+        // Route changes are not tracked while DNS record management is off.
         return Some(Outdated::Hosts);
     }
     dns_records::settings(state)?;
@@ -159,7 +159,8 @@ fn outdated_by(change: &Change, state: &State) -> Option<Outdated> {
     }
 }
 
-/// Whether a wildcard that has served names elsewhere may now count as leading to this cluster.
+/// Whether a wildcard record that used to point elsewhere may now count as pointing to this
+/// cluster.
 fn may_lead_wildcard_here(change: &Change) -> bool {
     match (&change.before, &change.after) {
         (Some(Entity::Entrance(old)), Some(Entity::Entrance(new))) => {
@@ -218,7 +219,7 @@ impl RecordController {
                 None => at_rest.push(name),
             }
         }
-        // Names with clients go first, and among them those without trouble.
+        // Names with clients go first, and among them those without errors.
         due.sort_by_key(|name| {
             (name.published.is_empty(), name.unused_since.is_some(), name.failure.is_some())
         });

@@ -1,9 +1,9 @@
 //! Moves running tasks to better nodes: on request, for `--rebalance auto`, and where they break a
 //! rule of `--near` or `--apart`.
 //!
-//! The whole cluster has one move at a time, which its service records, so that any leader finishes
-//! it. The orchestrator replaces the task. Without a service that asks for any of this, nothing is
-//! looked at.
+//! The cluster runs one move at a time. The move is recorded in its service, so that any leader can
+//! finish it. The orchestrator replaces the task. If no service uses any of these features, the
+//! rebalancer does no work.
 
 mod moves;
 mod search;
@@ -36,21 +36,21 @@ pub(super) struct Rebalancer {
     /// When a wait of the last sweep ends.
     alarm: Option<Duration>,
     sweep: Option<Sweep>,
-    /// Since when each sweep has found a move for the service. An imbalance that resolves on its
-    /// own moves nothing.
+    /// For each service, since when every sweep has found a move for it. A temporary imbalance
+    /// causes no move.
     uneven_since: BTreeMap<ServiceId, Duration>,
     /// In a forecast: the services that it has changed. The moves of others are no part of its
     /// plan.
     focus: Option<BTreeSet<ServiceId>>,
 }
 
-/// One look at all services that may have a task to move.
+/// One scan of all services that may have a task to move.
 #[derive(Debug, Default)]
 struct Sweep {
     left: Vec<ServiceId>,
     /// The best move so far: its gain, and whether its service has itself declared a rule.
     best: Option<((Gain, bool), ServiceId)>,
-    /// The services that the user had asked to level when they were looked at.
+    /// The services that had a user's rebalance request when the sweep examined them.
     requested: BTreeSet<ServiceId>,
     /// Whether one of the `requested` services has a move now, or will soon.
     has_requested_work: bool,
@@ -129,8 +129,8 @@ impl Rebalancer {
     fn begin(&mut self, state: &State, now: Duration) -> Option<Sweep> {
         self.next_sweep().filter(|at| *at <= now)?;
         (self.is_stale, self.swept_at, self.alarm) = (false, Some(now), None);
-        // A rule binds the service that it names too, whose tasks may be the only ones that can
-        // move.
+        // A rule also applies to the service that it refers to, whose tasks may be the only ones
+        // that can move.
         let named = |service: &Service| {
             let rules = state.relations(service).into_iter().filter(|relation| relation.is_rule());
             rules
@@ -199,8 +199,8 @@ impl Rebalancer {
         if left.is_zero() { found } else { Finding::Later(left) }
     }
 
-    /// Begins the best move. Requests end together, because a move of one service can free capacity
-    /// for another's.
+    /// Starts the best move. All rebalance requests end at the same time, because moving one
+    /// service's task can free capacity for another's.
     fn conclude(
         &mut self,
         cluster: &Cluster,

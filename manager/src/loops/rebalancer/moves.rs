@@ -1,4 +1,4 @@
-//! One move: asks the orchestrator for it, and records how it has ended.
+//! Runs one move: requests it from the orchestrator, and records its outcome.
 
 use super::search::movable;
 use shoal_model::spec::placement::{FailedMove, Move, Rebalance};
@@ -12,12 +12,12 @@ use shoal_scheduler::{Relation, Relief};
 use shoal_store::{State, holds_node};
 use std::time::Duration;
 
-/// A new task that comes no closer to serving for this long is given up, unless `--update-deadline`
-/// is longer.
+/// A new task that makes no progress towards serving for this long is given up, unless
+/// `--update-deadline` is longer.
 const STALL_MAX: Duration = Duration::from_secs(600);
 
-/// The service with another status. It comes first in its entry, so that a stale decision is
-/// refused as a whole.
+/// Returns the write that stores the service's new rebalance status. It comes first in its log
+/// entry, so that a stale decision is rejected as a whole.
 pub(super) fn recorded(service: &Service, rebalance: Rebalance) -> StoreAction {
     StoreAction::Update(Object::Service(Box::new(Service { rebalance, ..service.clone() })))
 }
@@ -37,8 +37,8 @@ pub(super) fn begin(
     let Some(new) = task_for_slot(state, service, old.slot, now, ids) else {
         return vec![failed(service, "the spec of the new task is too large".to_owned(), now.wall)];
     };
-    // A watched task is not repaired by its node, and takes connections only once its program
-    // listens.
+    // A monitored task is not restarted by its node, and gets connections only once its program is
+    // listening.
     let new = Task {
         monitor_ns: Some(service.window_ns()),
         proof_times: Some(service.proof_times()),
@@ -84,7 +84,7 @@ pub(super) fn advance(state: &State, service: &Service, now: Moment, pass: &mut 
     }
 }
 
-/// Why the new task of a move has not proved itself. `task_error` is empty if the task has none.
+/// Why a move's new task has not become healthy. `task_error` is empty if the task has no error.
 #[derive(Debug, thiserror::Error)]
 enum MoveError {
     #[error("the new task has failed{}", after_colon(.task_error))]

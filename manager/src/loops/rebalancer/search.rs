@@ -20,10 +20,10 @@ const AUTO_AFTER: Duration = Duration::from_secs(300);
 /// broken rule must also have lasted this long.
 const SOON_AFTER: Duration = Duration::from_secs(10);
 
-/// After a move has failed, only a request moves the service's tasks for this long.
+/// After a failed move, the service's tasks are moved only on a user's request for this long.
 const RETRY_AFTER: Duration = Duration::from_secs(900);
 
-/// What entitles the leader to move a task.
+/// The reason why the leader may move a task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mandate {
     Request,
@@ -87,7 +87,7 @@ pub(super) fn find(
     if wait.is_zero() {
         return Finding::Now(best);
     }
-    // A node that keeps changing holds up neither the other moves nor the end of a request.
+    // A node that keeps changing must not block the other moves, or the completion of a request.
     let is_overdue = service.rebalance.requested_at.is_some_and(|at| now.since(at) > grace * 2);
     match best_move(cluster, levelling, now, |node| left(node).is_zero() && has_space(node)) {
         Some(other) => Finding::Now(other),
@@ -112,7 +112,7 @@ pub(super) fn movable<'a>(
     tasks.filter(move |it| in_rotation(state, it) && is_current(state, service, it) && is_alone(it))
 }
 
-/// The failed move that holds back the next one. A request forgets it.
+/// Returns the failed move that delays the next one. A user's request overrides it.
 pub(crate) fn recent_failure(service: &Service, now: Timestamp) -> Option<&FailedMove> {
     service.rebalance.failure.as_ref().filter(|failure| now.since(failure.at) < RETRY_AFTER)
 }

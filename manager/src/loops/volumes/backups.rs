@@ -1,6 +1,6 @@
-//! When a backup is wanted, and how it has ended. One write marks a time as handled and asks for
-//! its backup, so no two leaders act on the same time. The same write asks the other volumes of the
-//! group for a backup with the same id.
+//! Decides when a backup is due, and records its outcome. A single write marks a scheduled time as
+//! handled and requests its backup, so two leaders can't both start it. The same write requests a
+//! backup with the same id for the other volumes in the group.
 
 use super::inputs::Inputs;
 use shoal_model::cluster::level;
@@ -15,16 +15,15 @@ use shoal_rules::data::volumes::{commands, first_backup, schedule};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A primary node that is down may be making the backup all the same, so it is waited for this
-/// long.
+/// How long to wait for a primary node that is down, because it may still be running the backup.
 const HOLDER_GRACE: Duration = Duration::from_secs(60);
 
 /// Restored data is backed up after this time, in which a wrong restore can be undone without
 /// leaving a backup of it.
 const RESTORED_WAIT: Duration = Duration::from_secs(300);
 
-/// The longest that a backup waits for that of another volume of its group, which may hang, before
-/// it goes alone.
+/// The maximum time that a backup waits for the backup of another volume in its group, which may
+/// hang. After that it runs alone.
 const GROUP_GRACE: Duration = Duration::from_secs(300);
 
 pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
@@ -64,8 +63,8 @@ pub(super) fn plan_cluster(inputs: &Inputs<'_>, pass: &mut Pass) {
     }
 }
 
-/// Adds to the actions of a pass: each backup that they begin is also wanted of the other volumes
-/// of its group.
+/// For each backup that the pass's actions start, adds the same backup request for the other
+/// volumes in its group.
 pub(super) fn take_groups_along(inputs: &Inputs<'_>, actions: &mut Vec<StoreAction>) {
     let is_idle = |volume: &Volume| volume.status.backups.wanted.is_none();
     let mut ids = BTreeMap::new();
@@ -109,8 +108,8 @@ fn want(inputs: &Inputs<'_>, volume: &mut Volume, id: OperationId) {
 /// A job that a node has reported to be over, and how it has ended.
 type Ended<T> = (OperationId, Result<T, ReportedError>);
 
-/// The end of the primary node's job `id` in the repository: what the primary node has `reported`,
-/// or why it never will.
+/// Returns the outcome of the primary node's repository job `id`: either what the node has
+/// `reported`, or why it will never report.
 pub(super) fn outcome<T: Clone>(
     inputs: &Inputs<'_>,
     volume: &Volume,
@@ -174,7 +173,7 @@ fn record(
     backups.succeed(BackupRecord { id, at: inputs.now, made });
 }
 
-/// Follows a policy that now says that the last backup is large enough.
+/// Accepts the last backup's size if the changed policy now considers it large enough.
 fn accept_size(backups: &mut Backups, policy: &BackupPolicy) {
     let size_bytes = backups.last_success.as_ref().map(|record| record.made.size_bytes);
     if policy.size_bytes_min.is_some() && size_bytes >= policy.size_bytes_min {
@@ -211,8 +210,8 @@ fn scheduled_after(policy: &BackupPolicy, time: Timestamp) -> Option<Timestamp> 
     policy.schedule.as_ref()?.next_after(time)
 }
 
-/// When restored or adopted data is due. Until then, the newest backup holds the data that the user
-/// has rejected.
+/// Returns when the first backup of restored or adopted data is due. Until then, the newest backup
+/// contains the data that the user has rejected.
 fn time_after_restore(volume: &Volume) -> Option<Timestamp> {
     let status = &volume.status;
     let replaced_at = status.history_began_at;

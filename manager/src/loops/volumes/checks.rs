@@ -1,5 +1,5 @@
-//! When a repository is checked. Of the volumes that are backed up to it, one has its primary node
-//! run the check, and the others copy the result.
+//! Decides when a repository is checked. Among the volumes that are backed up to it, one volume's
+//! primary node runs the check, and the other volumes copy the result.
 
 use super::backups::{is_possible, outcome};
 use super::inputs::Inputs;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How often a volume looks for the result of a check that another volume runs.
 const TURN_PERIOD: Duration = Duration::from_secs(60);
 
-/// A result that is further ahead is from a clock that was wrong.
+/// A result that is dated further in the future than this came from a wrong clock.
 const CLOCK_ERROR_MAX: Duration = Duration::from_secs(3_600);
 
 /// The maximum number of attempts to check a repository after the primary node has booted, when the
@@ -87,8 +87,8 @@ fn attempt_after_boot(
     Some(id)
 }
 
-/// The other volumes that are backed up to the same repository. Each node may have a directory of
-/// its own at one path.
+/// Returns the other volumes that are backed up to the same repository. The same local path on two
+/// nodes may be two different repositories.
 pub(super) fn sharers<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     let Some(own) = location(volume) else { return Vec::new() };
     let is_directory =

@@ -1,5 +1,5 @@
-//! Converts a volume that is to have snapshots, and chooses the nodes of its copies. A whole copy
-//! is given up only when enough others are whole.
+//! Converts a volume that needs snapshots, and chooses the nodes for its copies. A complete copy is
+//! removed only when enough other copies are complete.
 
 use super::inputs::Inputs;
 use shoal_model::volume::status::StandbyCopy;
@@ -19,8 +19,8 @@ use shoal_scheduler::platform_matches;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// A node with a whole copy is waited for this long, so that a reboot does not make the primary
-/// node send everything again.
+/// How long to wait for a down node that has a complete copy, so that a reboot does not make the
+/// primary node send everything again.
 const NODE_GRACE: Duration = Duration::from_secs(600);
 
 /// The wait before a failed conversion is tried again. After an attempt that has stopped the tasks,
@@ -43,8 +43,8 @@ enum CopiesProblem {
     TooFewNodes { found: usize, count: usize, why: String },
 }
 
-/// Acts only while the primary node says that it has the data: without a primary node, the copies
-/// are all that there is.
+/// Acts only while the primary node reports that it has the data. Otherwise the copies may be the
+/// only data left.
 pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
     if inputs.is_missing(volume) {
         let name = &volume.name;
@@ -114,7 +114,8 @@ fn choose(
     let (mut good, mut poor): (Vec<_>, Vec<_>) =
         volume.status.copies.iter().cloned().partition(|copy| is_good(inputs, volume, copy, pass));
     let meeting = meeting_nodes(inputs, volume, &good);
-    // A copy on another node makes way for one that the whole group can fail over to.
+    // Prefer copies on nodes that the whole group can fail over to. Copies on other nodes are
+    // replaced.
     good.sort_by_key(|copy| {
         (!meeting.contains(&copy.node_id), Reverse(volume.copy_rank(copy.node_id)))
     });
@@ -170,8 +171,9 @@ fn choose(
     lack
 }
 
-/// The nodes on which the copies of the volume's group meet, as far as this volume can have one
-/// there. They are those of the member with the most copies, which itself chooses freely.
+/// Returns the nodes on which the volume's whole group should have its copies, limited to the nodes
+/// that can hold a copy of this volume. They are the nodes of the member with the most copies,
+/// which itself chooses freely.
 fn meeting_nodes(inputs: &Inputs<'_>, volume: &Volume, good: &[StandbyCopy]) -> Vec<NodeId> {
     let weight =
         |member: &Volume| (member.policy.copies.as_ref().map(|copies| copies.count), member.id);

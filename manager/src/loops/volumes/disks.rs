@@ -1,5 +1,5 @@
-//! Keeps each node's list of stray data in line with what it has found on its disk, and with the
-//! records of volumes.
+//! Keeps each node's list of stray data in sync with what the node has found on its disk, and with
+//! the volume records.
 
 use shoal_model::cluster::level;
 use shoal_model::store::command::StoreAction;
@@ -9,7 +9,7 @@ use shoal_rules::data::volumes::markers::take_report;
 use shoal_store::{Change, Entity, State};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the nodes have last found, since this manager leads.
+/// What each node has last reported finding on its disk, since this manager became the leader.
 #[derive(Debug, Default)]
 pub(super) struct Disks {
     found: BTreeMap<NodeId, Vec<FoundData>>,

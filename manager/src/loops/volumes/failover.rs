@@ -1,6 +1,6 @@
-//! Automatic failover: fences the volume's tasks in place, arms it once the primary node has
-//! acknowledged that, and begins it once the fence has run out. See
-//! docs/explanations/task-model.md.
+//! Automatic failover. It first enables fencing for the volume's running tasks, arms the failover
+//! once the primary node has acknowledged that, and starts the failover once the fence has expired.
+//! See docs/explanations/task-model.md.
 
 use super::inputs::Inputs;
 use shoal_model::spec::OnPartition;
@@ -14,11 +14,11 @@ use std::time::Duration;
 /// The wait after a failover that was given up.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// The task with the fence that its volumes ask for, if it has another.
+/// Returns the task with the fencing mode that its volumes require, if its current mode differs.
 ///
-/// The record follows what the node can know. A primary node that becomes unreachable before it has
-/// acknowledged the fence may run the task for ever, and a primary node that has not learnt that
-/// failover was turned off still stops it.
+/// The task's record reflects only what its node can know. A primary node that becomes unreachable
+/// before acknowledging the fence may run the task for ever. A primary node that has not learnt
+/// that failover was turned off still stops the task.
 pub(super) fn refenced(inputs: &Inputs<'_>, task: &Task) -> Option<Task> {
     let state = inputs.state;
     let node = state.node(task.node_id?)?;
@@ -54,13 +54,15 @@ pub(super) fn arm(inputs: &Inputs<'_>, volume: &mut Volume) {
     }
 }
 
-/// The operations of the failover that is due now for this volume, and for those that go with it.
+/// Returns the failover operations that are due now, for this volume and for the volumes that fail
+/// over with it.
 pub(super) fn begin(
     inputs: &Inputs<'_>,
     volume: &Volume,
     pass: &mut Pass,
 ) -> Vec<(VolumeId, Operation)> {
-    // A primary node that was removed is no longer counted, so its fence may not have run out.
+    // The downtime of a removed primary node is no longer tracked, so its fence may not have
+    // expired.
     if !inputs.down_for.contains_key(&volume.node_id) {
         return Vec::new();
     }

@@ -1,5 +1,4 @@
-//! Keeps the record of the backups that a volume has made, against which a restore checks a
-//! repository.
+//! Maintains a volume's backup catalog, against which a restore checks the repository.
 
 use super::inputs::Inputs;
 use shoal_model::Volume;

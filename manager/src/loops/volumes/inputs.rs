@@ -15,7 +15,7 @@ pub(super) struct Inputs<'a> {
     pub(super) now: Timestamp,
     /// The same time as `now`, in the form that is used to measure waits.
     pub(super) moment: Moment,
-    /// For how long each node that is down has been known to be.
+    /// How long each down node has been known to be down.
     pub(super) down_for: &'a BTreeMap<NodeId, Duration>,
     pub(super) reports: &'a BTreeMap<NodeId, Arc<NodeReports>>,
     pub(super) ids: &'a dyn IdSource,

@@ -1,8 +1,8 @@
-//! Keeps each volume as its policy and its operation ask, and says when a backup is due, also of
-//! the cluster's state.
+//! Reconciles each volume with its policy and its running operation, and decides when backups are
+//! due, including backups of the cluster's state.
 //!
 //! A pass changes a copy of the volume in stages, each a pure function, and writes it back if it
-//! differs. The loop stops tasks, and never makes or places one: the orchestrator replaces them,
+//! differs. The loop stops tasks, but never creates or places one: the orchestrator replaces them,
 //! and the scheduler waits for the volume to open.
 
 mod backups;
@@ -56,7 +56,7 @@ impl VolumeLoop {
         Self { feeds, ..Self::default() }
     }
 
-    /// Takes the whole reports of a node in place of its last ones.
+    /// Replaces a node's previous reports with this complete set.
     pub(super) fn hear(&mut self, node_id: NodeId, reports: Arc<NodeReports>) {
         let before = self.reports.remove(&node_id).unwrap_or_default();
         let news = reports.iter().filter(|(id, report)| before.get(*id) != Some(*report));
@@ -66,7 +66,7 @@ impl VolumeLoop {
         }
     }
 
-    /// Takes all that a node has found on its disk.
+    /// Records all the data that a node has found on its disk.
     pub(super) fn hear_found(&mut self, node_id: NodeId, found: Vec<FoundData>) {
         self.disks.hear(node_id, found);
     }
@@ -132,7 +132,7 @@ fn plan_volume(inputs: &Inputs<'_>, stored: &Volume, failover: Option<Operation>
     pass
 }
 
-/// Has the volume looked at again after `wait`, unless an earlier alarm is set.
+/// Schedules another check of the volume after `wait`, unless an earlier alarm is set.
 fn set_alarm(
     alarms: &mut BTreeMap<VolumeId, Duration>,
     id: VolumeId,
@@ -144,8 +144,8 @@ fn set_alarm(
     }
 }
 
-/// Decides about a volume on shared storage, a device or a plugin. It can have one writer, and no
-/// more than that.
+/// Plans a volume on shared storage, a device or a plugin. The only policy that such a volume
+/// supports is a single writer.
 fn plan_foreign(inputs: &Inputs<'_>, stored: &Volume) -> Option<StoreAction> {
     let mut volume = stored.clone();
     status::follow_declaration(inputs, &mut volume);
@@ -232,7 +232,7 @@ impl Reconciler for VolumeLoop {
             set_alarm(&mut self.alarms, volume.id, now, own.wake_after);
         }
         due.extend(failovers.keys());
-        // The doubt of one volume is that of its whole group.
+        // A conflict on one volume applies to its whole group.
         let behind = due.iter().filter_map(|id| state.volume(*id));
         let behind = behind.filter(|volume| inputs.newer_copy(volume).is_some());
         let groups: Vec<_> = behind.flat_map(|volume| &volume.status.together).collect();
@@ -258,7 +258,8 @@ impl Reconciler for VolumeLoop {
         }
         backups::take_groups_along(&inputs, &mut actions);
         actions.extend(self.disks.plan(state));
-        // A task is written whole, and so before any action that changes its version.
+        // A task is written in full, so this write must come before any action that changes the
+        // task's version.
         let refenced =
             refenced.into_values().map(|it| StoreAction::Update(Object::Task(Box::new(it))));
         let wake_after = self.alarms.values().min().map(|at| at.saturating_sub(now.elapsed));

@@ -1,6 +1,5 @@
-//! The steps of an operation. Tasks stop only once the new data is staged, and anything that goes
-//! wrong before the switch gives the operation up, which opens the volume again on its primary
-//! node.
+//! The steps of a volume operation. Tasks stop only once the new data is staged. Any failure before
+//! the switch to the new data aborts the operation, and reopens the volume on its primary node.
 
 use super::inputs::Inputs;
 use shoal_model::cluster::level;
@@ -105,7 +104,8 @@ pub(super) fn advance(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass)
         && !has_tasks
     {
         operation.step = Step::Finishing;
-        // The task of a replica group may have waited for its turn, which is no downtime.
+        // A replica group's task may have waited for its turn to stop. That wait doesn't count as
+        // downtime.
         let mut services =
             volume.bound_slots.iter().filter_map(|it| inputs.state.service(it.service_id));
         if services.any(|service| inputs.state.replica_group(service).is_some()) {
@@ -128,8 +128,8 @@ fn check(
     check_time(inputs, volume, operation, pass)
 }
 
-/// The operations of one request are given up in the same pass, so that none of them switches
-/// without the others.
+/// Aborts all operations of one request in the same pass, so that none of them switches without the
+/// others.
 fn check_fellows(
     inputs: &Inputs<'_>,
     volume: &Volume,
@@ -208,9 +208,10 @@ fn check_nodes(
     }
 }
 
-/// Whether the target has the whole group as of a later instant than the failover has chosen. The
-/// choice was made from the record, which lags behind, or has gone back with a manager's disk. The
-/// report that ends the staging also lists the snapshots, so no failover gets past this unchecked.
+/// Whether the target has a consistent copy of the whole group that is newer than the one that the
+/// failover has chosen. The choice was based on the stored record, which can lag behind, or be
+/// reverted along with a manager's disk. The report that ends the staging also lists the snapshots,
+/// so every failover is checked here.
 fn passes_over_newer_instant(inputs: &Inputs<'_>, volume: &Volume, operation: &Operation) -> bool {
     let Some(chosen) = operation.snapshot.filter(|_| operation.step == Step::Staging) else {
         return false;
@@ -222,8 +223,8 @@ fn passes_over_newer_instant(inputs: &Inputs<'_>, volume: &Volume, operation: &O
     group::others(inputs.state, volume).into_iter().all(|other| newest(other) == Some(own))
 }
 
-/// No operation goes on once that of a volume beside it has failed. A move must leave none of these
-/// behind, and must not stop tasks that could not start again.
+/// An operation stops once the operation of a volume that is mounted with it has failed. A move
+/// must leave none of those volumes behind, and must not stop tasks that could not start again.
 fn check_company(
     inputs: &Inputs<'_>,
     volume: &Volume,
@@ -240,13 +241,14 @@ fn check_company(
     for other in others.iter().filter(|other| other.node_id == volume.node_id && !follows(other)) {
         let ended = other.status.last_operation.as_ref().filter(|it| it.at >= operation.started_at);
         let why = ended.and_then(|operation| operation.error.as_ref());
-        // With `--force` the user replaces volumes one after the other, so one that has not begun
-        // is no obstacle.
+        // With `--force` the user replaces volumes one after the other, so a volume whose operation
+        // has not started is no obstacle.
         if is_move || why.is_some() {
             return Err(stays(other, why));
         }
     }
-    // A shortage that passes during a long copy does not matter.
+    // A temporary shortage during a long copy does not matter, so check only once the data is
+    // staged.
     match inputs.state.ready_node(operation.target).filter(|_| is_move && is_staged(inputs, volume))
     {
         Some(target) => Ok(check_tasks(inputs.state, volume, target)?),
@@ -302,7 +304,7 @@ fn may_switch(inputs: &Inputs<'_>, volume: &Volume) -> bool {
     }
 }
 
-/// Keeps the failover in `status` until somebody has seen it.
+/// Records the failover in `status`, where it stays until a user has acknowledged it.
 fn note_failover(inputs: &Inputs<'_>, volume: &mut Volume, operation: &Operation) {
     // A failover to a copy that is newer than the primary node's data leaves no later writes
     // behind, so it is not noted.
@@ -315,8 +317,8 @@ fn note_failover(inputs: &Inputs<'_>, volume: &mut Volume, operation: &Operation
         Some(PastFailover { at: inputs.now, from: volume.node_id, as_of });
 }
 
-/// The tasks of a primary node that is off are given up only now, so that an operation which fails
-/// never lets a new task start beside one of them.
+/// Switches the volume to the new data. The tasks on a powered-off primary node are given up only
+/// now, so that a failed operation never lets a new task start while one of them may be running.
 fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: &mut Pass) {
     let reason = "its node is off, and its volume has gone to another";
     let tasks = inputs.state.volume_tasks(volume.id);
@@ -327,8 +329,8 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
         forget_history(volume, next_epoch, inputs.now);
     }
     let is_own_data = match operation.source {
-        // While the record conflicts with the data on disk, nobody knows whose data has the
-        // volume's name.
+        // While the record conflicts with the data on disk, the origin of the data under the
+        // volume's name is unknown.
         DataSource::Holder | DataSource::Copy | DataSource::Empty => volume.status.doubt.is_none(),
         DataSource::Backup { .. } | DataSource::Local(_) => false,
     };
@@ -339,8 +341,8 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
     let status = &mut volume.status;
     let is_same_data = operation.source == DataSource::Holder;
     let fate = if is_same_data { Fate::KeepUntilRun } else { Fate::Keep };
-    // If this operation replaces the data, a task that runs afterwards proves nothing about an
-    // earlier move. What that move has left behind is then kept, even after a task has run.
+    // If this operation replaces the data, a task that runs afterwards doesn't show that an earlier
+    // move succeeded. The old data from that move is then kept, even after a task has run.
     status
         .former
         .iter_mut()
@@ -363,8 +365,8 @@ fn switch(inputs: &Inputs<'_>, volume: &mut Volume, operation: Operation, pass: 
     status.operation = Some(Operation { step: Step::Activating, ..operation });
 }
 
-/// The newer data that the operator has decided against, where it still has the volume's name. Its
-/// nodes set it aside.
+/// Returns the newer data that the operator has rejected and that still has the volume's name. Its
+/// nodes retain it under another name.
 fn rivals(inputs: &Inputs<'_>, volume: &Volume, operation: &Operation) -> Vec<FormerData> {
     let in_use = markers::conflicts(inputs.state, volume).into_iter().filter(|(node, found)| {
         node.id != operation.target && !found.is_retained && found.name == volume.name

@@ -10,18 +10,18 @@ use shoal_rules::data::volumes::group;
 use shoal_rules::data::volumes::restore_test::{RestoreTestError, Setup};
 use std::time::Duration;
 
-/// The command that sets `--verify` also makes a backup. The first restore test waits this long for
-/// that to be asked for.
+/// How long the first restore test waits for a backup to be requested. The command that sets
+/// `--verify` also requests a backup.
 const FIRST_DELAY: Duration = Duration::from_secs(3);
 
-/// The shortest wait after a failure. The wait is as long as the proof is overdue, and so doubles,
-/// up to the period.
+/// The minimum retry delay after a failure. The delay equals the time by which a successful test is
+/// overdue, so it doubles with each failure, up to the test period.
 const RETRY_MIN: Duration = Duration::from_secs(60);
 
 /// How often a restore test that waits for a backup or for a node looks again.
 const WAIT_PERIOD: Duration = Duration::from_secs(2);
 
-/// For how long a restore test without a node waits for those whose state a new leader does not
+/// How long a restore test without a node waits for the nodes whose state a new leader does not
 /// know yet.
 const NODES_WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -57,7 +57,7 @@ pub(super) fn plan(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut Pass) {
 fn is_due(inputs: &Inputs<'_>, volume: &Volume, period: Duration, pass: &mut Pass) -> bool {
     let restore_tests = &volume.status.restore_tests;
     let Some(next) = next_time(restore_tests, period) else { return false };
-    // A time that is further ahead than any wait is from a clock that was wrong.
+    // A time that is further in the future than the longest wait came from a wrong clock.
     let wait = next.since(inputs.now);
     if !wait.is_zero() && wait <= period + FIRST_DELAY {
         pass.wake_after(wait);
@@ -96,7 +96,7 @@ fn next_time(restore_tests: &RestoreTests, period: Duration) -> Option<Timestamp
     })
 }
 
-/// The proof once there is one, or why the restore test has failed.
+/// Returns the restore test's result once it has succeeded, or why it has failed.
 fn advance(
     inputs: &Inputs<'_>,
     volume: &Volume,

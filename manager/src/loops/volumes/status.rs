@@ -18,8 +18,8 @@ use shoal_rules::validate::preview;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A task has run on moved data once it has served for this long. Most programs that can't use
-/// their files exit sooner.
+/// How long a task must serve on moved data before the move counts as successful. Most programs
+/// that can't use their files exit sooner.
 const PROOF: Duration = Duration::from_secs(2);
 
 /// The maximum number of entries of retained data. Older ones stay on their nodes as ordinary
@@ -30,8 +30,8 @@ const FORMER_KEPT_MAX: usize = 16;
 const BINDS_MAX: usize = 32;
 
 pub(super) fn take_reports(inputs: &Inputs<'_>, volume: &mut Volume) {
-    // In the first epoch a node takes any directory of that name for the data, but a restore is to
-    // replace that.
+    // In the first epoch a node reports any directory with the volume's name as its data. Ignore
+    // that report while a restore is about to replace the directory.
     let held = inputs.held(volume).filter(|_| volume.epoch > 1 || !volume.status.awaits_data);
     if let Some(held) = held {
         volume.materialized = true;
@@ -114,7 +114,8 @@ fn take_missing_binds(inputs: &Inputs<'_>, volume: &mut Volume) {
 }
 
 /// Marks the volume as conflicting if its primary node has found a newer copy of it, or of another
-/// volume of its group. Whoever has begun an operation did not know of that, so it is given up.
+/// volume in its group. A running operation is aborted, because it was started without knowledge of
+/// that copy.
 pub(super) fn raise_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     if volume.status.doubt.is_some() || inputs.state.feature_level() < level::V0_3 {
         return;
@@ -131,8 +132,9 @@ pub(super) fn raise_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
 }
 
 /// Clears the conflict that `raise_doubt` has raised, if the primary node's data is again at least
-/// as new as the copy for the whole group, as when the original of a clone returns. Both the
-/// primary node and the standby must say so now: a copy that is lost proves nothing.
+/// as new as the copy for the whole group. This happens, for example, when the original of a cloned
+/// machine returns. Both the primary node and the standby must currently report this, because a
+/// lost copy proves nothing.
 pub(super) fn withdraw_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     let is_level = |member: &Volume| {
         let Some(standby) = member.newer_copy() else { return true };
@@ -150,7 +152,7 @@ pub(super) fn withdraw_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     }
 }
 
-/// Ends the doubt about a recovered record, once the disks agree with it.
+/// Clears the conflict on a recovered volume record, once the disks agree with it.
 pub(super) fn settle_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     let is_replaced =
         volume.status.operation.as_ref().is_some_and(|operation| operation.step < Step::Activating);
@@ -165,7 +167,8 @@ pub(super) fn settle_doubt(inputs: &Inputs<'_>, volume: &mut Volume) {
     }
 }
 
-/// Notes the volume's group, for its primary node and for the time after its services.
+/// Stores the volume's group, so that its primary node knows it, and so that it is still known
+/// after its services are removed.
 pub(super) fn note_group(inputs: &Inputs<'_>, volume: &mut Volume) {
     if inputs.state.feature_level() >= level::V0_2 {
         let others = group::others(inputs.state, volume);
@@ -189,7 +192,7 @@ pub(super) fn settle_former(inputs: &Inputs<'_>, volume: &mut Volume, pass: &mut
         match reported.find(|(epoch, _)| *epoch == data.epoch) {
             Some((_, name)) => {
                 data.retained_as.clone_from(name);
-                // Whoever has removed the data that a failover retained has seen that failover.
+                // Removing the data that a failover retained counts as acknowledging that failover.
                 let was_removed = was_aside && name.is_none() && data.epoch + 1 == volume.epoch;
                 is_seen |= was_removed;
                 name.is_some()
@@ -217,8 +220,8 @@ fn has_run(inputs: &Inputs<'_>, volume: &Volume, pass: &mut Pass) -> bool {
     left == Some(Duration::ZERO) && inputs.answers(volume.node_id)
 }
 
-/// Applies the parts of its services' declarations that have changed. What they leave out stays as
-/// it is.
+/// Applies the changed parts of the volume's declarations in its services. Settings that they omit
+/// are unchanged.
 pub(super) fn follow_declaration(inputs: &Inputs<'_>, volume: &mut Volume) {
     let declared = protection::declared(inputs.state, volume);
     let Some(declared) = declared.filter(|declared| *declared != volume.declared) else { return };

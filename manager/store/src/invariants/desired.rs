@@ -1,5 +1,5 @@
-//! Tasks have a desired state that managers may write, never observe `remove`, and have a node once
-//! they are assigned.
+//! Every task has a desired state that managers may write, is never in the observed state `remove`,
+//! and has a node once it is assigned.
 
 use crate::state::State;
 use crate::tasks::{holds_node, is_desired_state};

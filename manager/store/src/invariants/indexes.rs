@@ -1,4 +1,4 @@
-//! Indexes follow from the objects alone.
+//! The indexes can be derived from the objects alone.
 
 use crate::state::State;
 

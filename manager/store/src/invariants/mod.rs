@@ -34,8 +34,8 @@ impl fmt::Display for Violation {
 /// Finds violations of one property.
 type Check = fn(&State) -> Vec<String>;
 
-/// Checks every property; empty means that all hold. Costs a walk over all objects: for tests and
-/// backups.
+/// Checks every invariant; an empty result means that all hold. This scans all objects, so it is
+/// meant for tests and backups.
 pub fn check_invariants(state: &State) -> Vec<Violation> {
     let checks: [(&'static str, Check); 12] = [
         ("addresses", addresses::check),

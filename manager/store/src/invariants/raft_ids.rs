@@ -1,4 +1,4 @@
-//! A Raft id names one node, and was given out by the cluster.
+//! A Raft id belongs to one node, and was allocated by the cluster.
 
 use crate::state::State;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! No object is newer than the last applied entry, nor without a version.
+//! Every object has a version, and no version is newer than the last applied entry.
 
 use crate::state::State;
 use shoal_model::Version;

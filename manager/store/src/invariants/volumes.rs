@@ -1,6 +1,6 @@
-//! A slot has one home per volume name, and a task that holds a node finds all its volumes there.
-//! So only the primary node has writers, and it has none from the final incremental transfer of an
-//! operation until the new data is in place.
+//! For each volume name, a slot is bound to one node, and a task that occupies a node has all its
+//! volumes on that node. So only the primary node has writers, and it has none from the final
+//! incremental transfer of an operation until the new data is in place.
 
 use crate::state::State;
 use crate::tasks::holds_node;

@@ -1,4 +1,4 @@
-//! Exceptions (`allowance` in the API): what admins have allowed stacks.
+//! Exceptions (`allowance` in the API): the extra permissions that admins have granted to stacks.
 
 use crate::rules::Rules;
 use crate::state::State;
@@ -20,7 +20,7 @@ impl State {
         self.tables.allowances.by_name(Name::in_cluster(stacks.as_str())).map(|found| &**found)
     }
 
-    /// All that the stack is allowed, by its name or by a prefix.
+    /// Everything that exceptions allow the stack, whether they match its exact name or a prefix.
     pub fn allowed_to<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a Allowed> {
         let matching = self.allowances().filter(move |allowance| allowance.stacks.matches(stack));
         matching.flat_map(|allowance| &allowance.allowed)

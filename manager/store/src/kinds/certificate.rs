@@ -19,13 +19,13 @@ impl Indexed for Issuers {}
 impl Rules for Issuers {}
 
 impl State {
-    /// Whether the settings of certificates and of DNS name this secret.
+    /// Whether the certificate and DNS settings refer to this secret.
     pub fn is_acme_secret(&self, secret: &Secret) -> bool {
         let mut names = self.issuers().into_iter().flat_map(|issuers| issuers.settings.secrets());
         secret.spec.kind == SecretKind::Secret && names.any(|name| name == secret.spec.name)
     }
 
-    /// The certificate for a host, as routes name it.
+    /// The certificate for a host, written as it is in routes.
     pub fn certificate_by_name(&self, host: &str) -> Option<&Certificate> {
         self.tables.certificates.by_name(Name::in_cluster(host)).map(|found| &**found)
     }

@@ -26,9 +26,9 @@ impl Rules for Cluster {
             .then_some("its id can't change and its Raft id counter can't decrease")
     }
 
-    /// Removes all credentials when the root of the access port changes. Whoever has the old root
-    /// may have collected credentials, and can use them without checking the new root. A token's
-    /// identity can't get another credential, so it is removed too.
+    /// Removes all credentials when the access port's root CA changes. Anyone who has the old root
+    /// may have collected credentials, and could use them without verifying the new root. Token
+    /// identities are removed too, because they can't get a new credential.
     fn ended_by_update(&self, state: &State, before: &Self) -> Vec<ObjectKey> {
         let (Some(old), Some(new)) = (&before.access_port, &self.access_port) else {
             return Vec::new();

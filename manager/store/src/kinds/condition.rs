@@ -1,5 +1,5 @@
-//! Conditions. They refer to their subjects loosely: the leader ends those of an object that is
-//! gone.
+//! Conditions. The store does not check that their subjects exist: the leader clears the conditions
+//! of a deleted object.
 
 use crate::rules::Rules;
 use crate::table::Indexed;

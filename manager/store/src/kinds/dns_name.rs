@@ -1,4 +1,4 @@
-//! The names whose DNS records the leader keeps.
+//! The host names whose DNS records the leader manages.
 
 use crate::rules::Rules;
 use crate::state::State;
@@ -14,7 +14,7 @@ impl Indexed for DnsName {
 impl Rules for DnsName {}
 
 impl State {
-    /// What is known of the records of a host, as routes name it.
+    /// The known state of a host's DNS records. The host is written as it is in routes.
     pub fn dns_name_by_name(&self, host: &str) -> Option<&DnsName> {
         self.tables.dns_names.by_name(Name::in_cluster(host)).map(|found| &**found)
     }

@@ -1,4 +1,5 @@
-//! The paths that tasks bind. The entry that assigns a task also records where its data is.
+//! The host paths that tasks bind-mount. The entry that assigns a task also records which node has
+//! the task's data.
 
 use crate::rules::Rules;
 use crate::state::State;
@@ -23,7 +24,7 @@ impl State {
         self.host_paths().find(|record| record.is_at(path))
     }
 
-    /// What the binds of `spec` demand of the node for this slot of a service.
+    /// The placement restrictions that the bind mounts of `spec` impose on this slot of a service.
     pub fn path_limits<'a>(&self, spec: &'a TaskSpec, slot: (&str, u64)) -> Vec<PathLimit<'a>> {
         if spec.host_binds().next().is_none() {
             return Vec::new();
@@ -34,9 +35,9 @@ impl State {
 }
 
 impl Transaction<'_> {
-    /// Records that the node holds the data of the host paths that the task binds, where those
-    /// paths have a record. No path has one below feature level 10, so managers of all versions
-    /// decide alike.
+    /// Records that the node has the data of the host paths that the task bind-mounts, for those
+    /// paths that have a record. No path has a record below feature level 10, so managers of all
+    /// versions get the same result.
     pub(crate) fn hold_paths(&mut self, task: &Task, node_id: NodeId) {
         for bind in task.spec.host_binds() {
             let Some(record) = self.state.host_path_at(bind.source) else { continue };

@@ -1,6 +1,6 @@
-//! Identities and their credentials. No credential outlives its identity or its parent, not even by
-//! one entry. The parent of an invitation is the login of the admin who has made it, and so may be
-//! of another identity.
+//! Identities and their credentials. A credential is deleted in the same entry as its identity or
+//! its parent. The parent of an invitation is the login of the admin who created it, and so may
+//! belong to another identity.
 
 use crate::indexes::Indexes;
 use crate::rules::{Rules, invalid};
@@ -114,7 +114,7 @@ impl State {
         self.credential(digest.id()).map(|found| &**found).filter(|found| found.digest == *digest)
     }
 
-    /// Who has shown the credential with this digest.
+    /// Authenticates the client that presented the credential with this digest.
     ///
     /// # Errors
     /// As [`Self::login`].
@@ -126,10 +126,11 @@ impl State {
         self.login(self.credential_by_digest(digest).ok_or(LoginRefusal::Unknown)?.id, now)
     }
 
-    /// What a credential that was shown earlier is worth now.
+    /// Revalidates a credential that a client presented earlier.
     ///
     /// # Errors
-    /// It is gone or has expired, or it is only good for being traded.
+    /// The credential was deleted or has expired, or it can only be exchanged for another
+    /// credential.
     pub fn login(&self, id: CredentialId, now: Timestamp) -> Result<Authenticated, LoginRefusal> {
         let credential = self.credential(id).ok_or(LoginRefusal::Unknown)?;
         let identity = self.identity(credential.identity_id).ok_or(LoginRefusal::Unknown)?;

@@ -1,5 +1,5 @@
-//! One file per kind of object: its index entries, its rules, and the actions that change a part of
-//! it.
+//! One file per object kind, with its index entries, its validation rules, and the actions that
+//! update part of such an object.
 
 mod alert;
 mod allowance;

@@ -127,8 +127,8 @@ impl Transaction<'_> {
         status: &NodeStatus,
         description: Option<&NodeDescription>,
     ) {
-        // The dispatcher checks this too, but another node's report or a task's assignment may have
-        // come in between. A report that is refused here is checked again.
+        // The dispatcher checks this too, but another node's report or a task assignment may have
+        // been committed since. A report that is rejected here is checked again.
         let is_refused = |description: &NodeDescription| {
             let claim = (description, status.addr.as_str());
             let node = self.state.node(id);

@@ -1,4 +1,4 @@
-//! The providers of OpenID Connect, and the tokens of jobs that have been used.
+//! OpenID Connect providers, and the CI job tokens that have already been used.
 
 use crate::rules::Rules;
 use crate::state::State;

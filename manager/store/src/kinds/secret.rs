@@ -1,5 +1,5 @@
-//! Secrets and configs. A service only names existing ones, and no service misses a new revision by
-//! a race.
+//! Secrets and configs. A service refers only to existing ones, and a race never makes a service
+//! miss a new revision.
 
 use crate::indexes::{Indexes, LazyTranslation};
 use crate::rules::{Rules, invalid};
@@ -62,7 +62,7 @@ impl Rules for Secret {
     }
 }
 
-/// The secrets of a service exist, and those that are new to it are pinned to their newest
+/// Checks that a service's secrets exist, and that newly added ones are pinned to their newest
 /// revision.
 pub(super) fn check_references(
     state: &State,
@@ -92,7 +92,7 @@ impl State {
     pub fn secret_users(&self, id: SecretId) -> impl Iterator<Item = &Service> {
         let services = self.services().map(|service| &**service);
         let names = move |spec: &ServiceSpec| spec.task.revision_of(id).is_some();
-        // The stable version beside a canary still gets new tasks.
+        // During a canary release, the stable version still gets new tasks.
         services.filter(move |it| {
             !it.pending_delete && (names(&it.spec) || it.stable_spec().as_ref().is_some_and(names))
         })

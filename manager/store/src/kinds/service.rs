@@ -104,13 +104,14 @@ fn has_only_new_data(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     renewed == *new
 }
 
-/// The shown number of the version that the service has just been rolled back to.
+/// The user-visible number of the version that the service has just been rolled back to.
 fn restored_number(service: &Service) -> Option<u64> {
     let (left, earlier) = service.history.earlier.split_last()?;
     let is_rollback = service.update_status.as_ref().is_some_and(|it| it.state.is_rollback());
     let has_failed = left.rollout == Rollout::Failed;
     let same = earlier.iter().rfind(|it| restored(&it.spec, &service.spec) == service.spec);
-    // An automatic rollback keeps today's guards and secrets, so its spec may differ a little.
+    // An automatic rollback keeps the current access controls and secrets, so its spec may differ
+    // slightly from the restored version's.
     let version = same.or(service.history.last_completed().filter(|_| has_failed))?;
     (is_rollback || has_failed).then(|| version.shown_number())
 }
@@ -143,8 +144,8 @@ impl Rules for Service {
     fn sign(&mut self, author: &Arc<Author>, before: Option<&Self>) {
         if before.is_none_or(|before| before.history.replaced != self.history.replaced) {
             self.history.author = Some(Arc::clone(author));
-            // An admin who replaces a secret has not looked at the specs that use it, so such a
-            // spec still counts as its deployer's.
+            // An admin who replaces a secret has not reviewed the specs that use it, so such a spec
+            // is still attributed to its deployer.
             let stays = self.history.deployer.is_some()
                 && author.deployer.is_none()
                 && before.is_some_and(|before| has_only_new_data(&before.spec, &self.spec));

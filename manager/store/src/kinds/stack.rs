@@ -1,5 +1,5 @@
-//! Stacks and their parts. A stack only names versions whose parts are all there, and those parts
-//! stay.
+//! Stacks and their parts. A stack refers only to versions whose parts are all stored, and those
+//! parts can't be removed.
 
 use crate::rules::{Rules, invalid};
 use crate::state::State;
@@ -88,14 +88,15 @@ impl State {
         self.tables.stack_parts.range((id, u32::MIN)..=(id, u32::MAX))
     }
 
-    /// `None`: the part is not committed yet, or its version is no longer kept.
+    /// The stack version that a part belongs to. `None` if the part is not committed yet, or its
+    /// version is no longer kept.
     pub fn version_of(&self, part: &StackPart) -> Option<&StackVersion> {
         self.stack_by_name(&part.stack)?
             .versions()
             .find(|version| version.deployment_id == part.deployment_id)
     }
 
-    /// Whether the store has exactly the parts that the version of the stack `name` counts.
+    /// Whether the store has exactly the parts that this version of the stack `name` expects.
     pub(crate) fn has_parts_of(&self, name: &str, version: &StackVersion) -> bool {
         let found =
             self.parts_of(version.deployment_id).map(|part| (part.stack.as_str(), part.index));

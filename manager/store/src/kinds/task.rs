@@ -130,7 +130,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// The node may have returned since the leader decided, and the task may serve again.
+    /// Gives up on a task whose node is down. This is checked again here, because the node may have
+    /// come back since the leader decided, and the task may be serving again.
     pub(crate) fn give_up(&mut self, task_id: TaskId) -> Result<(), Rejection> {
         if self.state.task(task_id).is_some_and(|task| !is_node_down(self.state, task)) {
             return Err(invalid(ObjectKey::Task(task_id), "its node is not down"));
@@ -146,7 +147,8 @@ impl Transaction<'_> {
         let Some(stored) = self.state.task(task_id) else {
             return;
         };
-        // Only `Assign` binds a task to a node: no report may pretend that it happened.
+        // Only `Assign` binds a task to a node, so a status report must not move a task past that
+        // step.
         let unbound = stored.status.state < TaskState::Assigned;
         if unbound && report.state >= TaskState::Assigned && !report.state.is_terminal() {
             return;
@@ -224,8 +226,8 @@ fn check_task_update(before: &Task, task: &Task) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Rejects an unfenced task that holds its node and has a volume that is armed for failover. The
-/// leader relies on the fence of every such task.
+/// Rejects an unfenced task that occupies its node and has a volume that is armed for failover. The
+/// leader relies on every such task being fenced.
 fn check_fence(state: &State, task: &Task) -> Result<(), Rejection> {
     let is_armed = state.volumes_of(task).any(|volume| volume.status.is_failover_armed);
     if is_armed && holds_node(task) && task.on_partition != OnPartition::Stop {
@@ -234,7 +236,8 @@ fn check_fence(state: &State, task: &Task) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Rejects the start of a fenced task while another one of its slot is to run, or may still do so.
+/// Rejects the start of a fenced task while another task in its slot is meant to run, or may still
+/// be running.
 fn check_fenced_slot(state: &State, task: &Task) -> Result<(), Rejection> {
     let is_fenced = |task: &Task| task.on_partition == OnPartition::Stop;
     let may_run = |other: &Task| match other.desired {

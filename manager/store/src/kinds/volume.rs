@@ -1,5 +1,5 @@
-//! Volumes: each has one primary node, which changes only by the switch of an operation, when no
-//! task can write.
+//! Volumes. Each has one primary node, which changes only in the switchover step of an operation,
+//! when no task can write.
 
 use crate::indexes::Indexes;
 use crate::rules::{Rules, invalid};
@@ -49,7 +49,8 @@ impl Rules for Volume {
                 .filter(|operation| operation.step == Step::Activating)
                 .map(|operation| operation.id)
         };
-        // A recovered record catches up with the data on its own primary node.
+        // A record that was recovered may raise its epoch to match the data on its own primary
+        // node.
         let catches_up = before.status.doubt.is_some() && self.epoch > before.epoch;
         let stays = self.node_id == before.node_id
             && (self.epoch == before.epoch || catches_up)
@@ -87,7 +88,8 @@ impl Rules for Volume {
     }
 }
 
-/// Whether the change is the switch of an operation that has taken all of its earlier steps.
+/// Whether the change is the switchover of an operation that has completed all of its earlier
+/// steps.
 fn is_switch(before: &Volume, after: &Volume) -> bool {
     let (Some(earlier), Some(later)) = (&before.status.operation, &after.status.operation) else {
         return false;
@@ -128,7 +130,8 @@ fn check_tasks(state: &State, volume: &Volume) -> Result<(), BrokenRule> {
     Ok(())
 }
 
-/// A new volume, and the new target of an operation, take the name on their node.
+/// Checks that the volume's name is free on the node of a new volume, and on the new target node of
+/// an operation.
 fn check_names(state: &State, volume: &Volume, before: Option<&Volume>) -> Result<(), BrokenRule> {
     let target =
         |volume: &Volume| volume.status.operation.as_ref().map(|operation| operation.target);
@@ -147,8 +150,8 @@ fn check_names(state: &State, volume: &Volume, before: Option<&Volume>) -> Resul
 impl Transaction<'_> {
     pub(crate) fn set_volumes_materialized(&mut self, node_id: NodeId, names: &[String]) {
         for name in names {
-            // A volume that awaits its data is not marked, because a directory of its name does not
-            // hold that data yet.
+            // A volume that is waiting for its data is not marked as materialized, because the
+            // directory with its name does not contain that data yet.
             if let Some(volume) = self.state.volume_by_name(node_id, name)
                 && !volume.status.awaits_data
             {

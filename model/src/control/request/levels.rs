@@ -4,7 +4,7 @@ use super::{ControlRequest, Row, SetAcmeSettings};
 use crate::cluster::level;
 
 impl ControlRequest {
-    /// The feature level that brought this kind of request. An older leader could not read it.
+    /// The feature level that introduced this kind of request. An older leader can't decode it.
     pub fn feature_level(&self) -> u32 {
         if let Self::SetAcmeSettings(SetAcmeSettings(settings)) = self {
             return settings.feature_level();

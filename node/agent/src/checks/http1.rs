@@ -1,7 +1,7 @@
 //! One HTTP/1.1 exchange of a probe, read to the end of the response.
 //!
-//! hyper's client is of no use here: it fails if a server answers before it has read the request,
-//! as small scripts do.
+//! This does not use hyper's client, which fails if a server responds before it has read the
+//! request, as small scripts do.
 
 use std::io;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use tokio::io::{
 };
 use tokio::time::{Instant, timeout_at};
 
-/// Most bytes of the head of a response, with all interim responses before it.
+/// The maximum size in bytes of a response head, including all interim responses before it.
 const HEAD_BYTES_MAX: u64 = 64 << 10;
-/// Most bytes of a body. It is only counted, never kept.
+/// The maximum size in bytes of a response body. The body is only counted, never stored.
 const BODY_BYTES_MAX: u64 = 16 << 20;
 /// Most bytes of one line.
 const LINE_BYTES_MAX: u64 = HEAD_BYTES_MAX;
@@ -45,8 +45,8 @@ enum Framing {
     UntilClosed,
 }
 
-/// Sends `request`, and passes on a whole response with a status from 200 to 399. `None`: no head
-/// came within `limit`.
+/// Sends `request`. Succeeds if a complete response with a status from 200 to 399 arrives. Returns
+/// `None` if no response head arrived within `limit`.
 pub(super) async fn ask(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     request: &str,

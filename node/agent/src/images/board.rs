@@ -1,23 +1,24 @@
 //! Chooses which piece to request from which peer. Pure.
 //!
-//! A manifest has no hashes of pieces. For each blob one origin vouches for them, and a piece is
-//! only requested from nodes that announce the same hash. So a wrong piece is its sender's fault,
-//! and a wrong blob is the voucher's.
+//! A manifest contains no hashes for individual pieces. So for each blob, one origin (a node with
+//! the whole image or registry access) supplies them, and is called the blob's voucher. A piece is
+//! requested only from nodes that announce the same hash. A corrupt piece is therefore its sender's
+//! fault, and a corrupt blob is the voucher's fault.
 
 use shoal_model::NodeId;
 use shoal_model::messages::images::{Piece, PieceHash, PieceReply, scatter};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most open requests for pieces, to all nodes together.
+/// The maximum number of outstanding piece requests, across all nodes.
 const ASKED_MAX: usize = 16;
 pub(super) const ASKED_PER_PEER_MAX: usize = 4;
-/// The rarest piece goes first within a band of this many. Bands go in order, so that layers unpack
-/// while they arrive.
+/// The number of pieces in a band. Within a band, the rarest piece is requested first. Bands are
+/// fetched in order, so that layers can be unpacked while they download.
 const BAND_PIECES: u32 = 32;
 /// How many pieces are considered for each request.
 const WINDOW_PIECES: usize = 64;
-/// How long a piece is only requested from relays, and how long a voucher may lag behind another
-/// origin.
+/// How long a piece that a relay offers is requested only from relays. Also how long a voucher may
+/// lag behind another origin before that origin becomes a voucher too.
 const GRACE_MS: u64 = 1_000;
 /// How long a peer is not asked for a piece again after it has refused that piece.
 const TAKEN_PAUSE_MS: u64 = 150;
@@ -31,7 +32,8 @@ pub(super) struct Board {
     done: BTreeSet<Piece>,
     offered: BTreeMap<Piece, Slot>,
     peers: BTreeMap<NodeId, Peer>,
-    /// The origins whose hashes count for a blob, in the order in which they were chosen.
+    /// For each blob, the origins whose piece hashes are trusted, in the order in which they were
+    /// chosen.
     vouchers: BTreeMap<u8, Vec<NodeId>>,
     salt: u64,
 }
@@ -92,7 +94,7 @@ impl Board {
         });
     }
 
-    /// Notes an offer. One that makes no sense is ignored.
+    /// Records a peer's offer of a piece. Invalid offers are ignored.
     pub(super) fn offer(&mut self, peer: NodeId, piece: Piece, hash: PieceHash, now_ms: u64) {
         let exists =
             self.counts.get(usize::from(piece.blob)).is_some_and(|count| piece.index < *count);
@@ -135,13 +137,14 @@ impl Board {
         }
     }
 
-    /// The node to blame if the blob is wrong.
+    /// Returns the origin that supplied the blob's piece hashes, which is at fault if the blob is
+    /// corrupt.
     pub(super) fn voucher(&self, blob: u8) -> Option<NodeId> {
         self.vouchers.get(&blob)?.first().copied()
     }
 
-    /// An origin whose hashes are being followed although another origin announces different ones.
-    /// It must be dropped if the transfer stalls.
+    /// Returns an origin whose piece hashes are being used although another origin announces
+    /// different hashes. The caller must drop that origin if the transfer stalls.
     pub(super) fn blocker(&self) -> Option<NodeId> {
         self.offered.iter().find_map(|(piece, slot)| {
             let vouched = self.vouched(piece.blob, slot)?;
@@ -150,7 +153,7 @@ impl Board {
         })
     }
 
-    /// The next request, which then counts as open.
+    /// Returns the next request to send, and marks it as outstanding.
     pub(super) fn next(&mut self, now_ms: u64) -> Option<Ask> {
         if self.peers.values().map(|peer| peer.asked).sum::<usize>() >= ASKED_MAX {
             return None;
@@ -164,7 +167,8 @@ impl Board {
         let open = self.offered.iter().filter(|(_, slot)| !slot.asked);
         let open = open
             .filter_map(|(piece, slot)| Some((*piece, slot, self.vouched(piece.blob, slot)?.hash)));
-        // This runs for each offer that arrives, so it looks closely only at pieces that could win.
+        // This runs for every incoming offer, so it fully evaluates only pieces that could beat the
+        // best candidate so far.
         let mut chosen: Option<(_, _, Ask)> = None;
         for (piece, slot, hash) in open.take(WINDOW_PIECES) {
             let band = (piece.blob, piece.index / BAND_PIECES);
@@ -184,7 +188,8 @@ impl Board {
         Some(ask)
     }
 
-    /// The least busy node to ask for a piece. Origins are spared while a relay can do it.
+    /// Returns the least busy node from which to request a piece. Relays are preferred, to save the
+    /// origins' bandwidth.
     fn best(&self, piece: Piece, slot: &Slot, hash: PieceHash, now_ms: u64) -> Option<Ask> {
         let mut relayed_ms = u64::MAX;
         let mut least = None;

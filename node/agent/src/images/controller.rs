@@ -1,4 +1,5 @@
-//! Tells the leader which images this node has, and removes those that the leader calls idle.
+//! Reports this node's images to the leader, and removes the images that the leader reports as
+//! idle.
 
 use super::link::{Link, blocking, stopping, unavailable};
 use super::policy::{Idle, SpreadOptions, victim};
@@ -24,9 +25,10 @@ const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(super) struct ImageController {
     engine: EngineHandle,
     options: SpreadOptions,
-    /// Since when each image has been idle, and with which need.
+    /// For each idle image, its `Need` as reported by the leader, and the time since which it has
+    /// been idle.
     idle: Mutex<BTreeMap<Digest, (Need, Instant)>>,
-    /// A task has arrived, so the leader's last order is out of date.
+    /// Signals that a task has arrived, so the leader's last directives are out of date.
     outdated: Notify,
 }
 
@@ -41,7 +43,8 @@ impl ImageController {
         self.outdated.notify_one();
     }
 
-    /// Keeps a stream to the current leader, and passes its orders on. Never returns.
+    /// Keeps a stream open to the current leader, and forwards the leader's directives to `orders`.
+    /// Never returns.
     pub(super) async fn announce(&self, link: &Link, orders: &watch::Sender<ImageDirectives>) {
         let mut backoff = Backoff::new(SEARCH_PAUSE_FIRST, SEARCH_PAUSE_MAX);
         loop {
@@ -84,7 +87,7 @@ impl ImageController {
                         sent = holdings;
                     }
                 }
-                // Sending the list again makes the leader send new orders.
+                // Resending the image list makes the leader send new directives.
                 () = self.outdated.notified() => stream.send(&sent).await.map_err(broken)?,
                 received = stream.recv::<Result<ImageDirectives, RpcError>>() => {
                     let Some(received) = received.map_err(broken)? else { return Ok(()) };
@@ -104,7 +107,7 @@ impl ImageController {
         !self.is_above(self.options.disk_low_percent)
     }
 
-    /// Whether the disk is above its high mark.
+    /// Whether disk usage is above the high watermark.
     pub(super) fn is_pressed(&self) -> bool {
         self.is_above(self.options.disk_high_percent)
     }
@@ -113,7 +116,8 @@ impl ImageController {
         self.engine.image_store().disk_percent().is_some_and(|used| used > u64::from(percent))
     }
 
-    /// Removes those of the images that the leader has just called idle whose removal is due.
+    /// Takes the images that the leader has just reported as idle, and removes those that are due
+    /// for removal.
     pub(super) async fn clean(&self, called: &[(Digest, Need)]) {
         let mut idle = self.note(called);
         let mut pressed = !idle.is_empty() && self.is_pressed();
@@ -136,8 +140,8 @@ impl ImageController {
         each.collect()
     }
 
-    /// Removes an image by its digest names, so the engine keeps it if it has another name, a
-    /// container or a child.
+    /// Removes only the image's digest references, so the engine keeps the image if it has another
+    /// name, a container or a child image.
     async fn remove(&self, manifest: &Digest) {
         let holdings = self.holdings().await.unwrap_or_default();
         let held = holdings.into_iter().find(|held| held.pin.digest == *manifest && held.borrowed);

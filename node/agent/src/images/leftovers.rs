@@ -1,8 +1,9 @@
 //! Removes the releases and build caches that the leader repeatedly reports as unused, and more of
 //! them when disk space is low. See docs/reference/disk.md.
 //!
-//! No clock decides. Only the rounds in which a leader has answered count, and nothing of them is
-//! stored. So a node that was down, cut off or restored waits as long as any other.
+//! Expiry does not depend on a clock. It counts only the clean-up rounds in which a leader
+//! responded, and the count is not persisted. So a node that was down, partitioned or restored
+//! waits as long as any other node.
 
 use super::controller::ImageController;
 use super::link::{Link, blocking};
@@ -19,14 +20,14 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// A built image is kept at least this long so that it can be deployed, whatever the settings are.
-/// On a full disk, no leftover is kept longer.
+/// The minimum time for which a built image is kept, regardless of the settings, so that it can be
+/// deployed. On a full disk, no unused item is kept longer than this.
 const GRACE: Duration = Duration::from_hours(1);
 /// The shortest time between two rounds of clean-up. The period is the time for which images are
 /// kept, clamped between this and `PERIOD_MAX`.
 const PERIOD_MIN: Duration = Duration::from_secs(1);
 const PERIOD_MAX: Duration = Duration::from_mins(10);
-/// A node that is low on disk space waits this long for the leader.
+/// How long a node that is low on disk space waits for the leader's response.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The steps, cache mounts and kept contexts of stacks in this node's build cache.
@@ -37,12 +38,13 @@ pub trait StackCaches: Send + Sync {
     /// Removes the entries of `stack` that were not used after `used`.
     fn remove<'a>(&'a self, stack: &'a str, used: Timestamp) -> BoxFuture<'a, ()>;
 
-    /// Removes everybody's entries that no image and no running build uses.
+    /// Removes all cache entries that no image and no running build uses, whichever stack they
+    /// belong to.
     fn clear(&self) -> BoxFuture<'_, ()>;
 }
 
-/// Something that can be left over. A build that uses it changes its time, and so makes it a new
-/// item.
+/// An image or build cache that can become unused. A build that uses the item updates its
+/// timestamp, after which it counts as a new item.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Item {
     Image { id: Digest, tagged: Option<Timestamp> },
@@ -53,7 +55,8 @@ enum Item {
 #[derive(Clone, Copy, Default)]
 struct Outcomes {
     was_needed: bool,
-    /// How long it has been left over without a break. It is zero after the first such answer.
+    /// How long the item has been continuously unused. Zero after the first response that reports
+    /// it as unused.
     left_over: Option<Duration>,
 }
 
@@ -62,8 +65,8 @@ struct Outcomes {
 struct Tally(BTreeMap<Item, Outcomes>);
 
 impl Tally {
-    /// Counts one answer, which says of each item whether it is left over. Returns those whose
-    /// removal is due.
+    /// Records one response from the leader, which says for each item whether it is unused. Returns
+    /// the items that are due for removal.
     fn count(&mut self, answer: Vec<(Item, bool)>, period: Duration, keep: Duration) -> Vec<Item> {
         let before = std::mem::take(&mut self.0);
         let mut due = Vec::new();
@@ -71,8 +74,8 @@ impl Tally {
             let old = before.get(&item).copied().unwrap_or_default();
             let time = old.left_over.map_or(Duration::ZERO, |time| time + period);
             let wait = if old.was_needed { keep } else { keep.max(GRACE) };
-            // A single answer could be older than a deployment that has just begun, so an item must
-            // be left over in at least two answers in a row.
+            // A single response could predate a deployment that has just begun, so an item must be
+            // reported as unused in at least two consecutive responses.
             if is_left_over && !time.is_zero() && time >= wait {
                 due.push(item.clone());
             }
@@ -148,9 +151,9 @@ impl Sweeper {
         }
     }
 
-    /// Removes the ended containers of tasks that use `image`. The containers of replaced tasks
-    /// stay for `svc ps`, and would keep several releases each. Their logs outlast them, and so do
-    /// their volumes.
+    /// Removes the exited task containers that use `image`. Containers of replaced tasks are
+    /// normally kept for `svc ps`, and would keep several old releases on disk. Their logs and
+    /// volumes are not removed.
     async fn remove_ended_tasks(&self, image: &Digest) {
         let all = self.engine.list_shared(ListFilter { all: true, ..ListFilter::default() }).await;
         for info in all.unwrap_or_default() {
@@ -171,7 +174,8 @@ impl Sweeper {
         }
     }
 
-    /// Remembers which images are releases. The leader knows only those in a history.
+    /// Records locally which images are releases, because the leader knows only the releases that
+    /// are still in a history.
     pub(super) async fn note_releases(&self, needs: Needs) {
         let store = self.engine.image_store().clone();
         if let Ok(Err(err)) = blocking(move || store.note_releases(&needs.images)).await {

@@ -1,4 +1,4 @@
-//! A member's connections to the leader and to other nodes.
+//! A cluster node's connections to the leader and to other nodes.
 
 use super::board::ASKED_PER_PEER_MAX;
 use futures_util::FutureExt as _;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// Longest time for a request, or for the beginning of a piece, to travel.
+/// The timeout for delivering a request, or for receiving the beginning of a piece.
 pub(super) const PIECE_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Longest time for the leader's answer. A new leader may wait for the lists of the nodes first.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -22,11 +22,11 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_secs(5);
 /// A node's connections and runtimes while it is in a cluster.
 #[derive(Clone)]
 pub struct Link {
-    /// Reaches managers. Its connections carry heartbeats too, so it is used on [`Self::ordinary`]
-    /// only.
+    /// The connector for calls to managers. Its connections also carry heartbeats, so it is used
+    /// only on the [`Self::ordinary`] runtime.
     pub calls: Arc<dyn Connector>,
     pub ordinary: Handle,
-    /// Reaches other nodes, on [`Self::transfers`].
+    /// The connector for calls to other nodes. It is used on the [`Self::transfers`] runtime.
     pub bulk: Arc<dyn Connector>,
     /// The runtime of the bulk port. All work on it ends when the port closes.
     pub transfers: Handle,
@@ -35,7 +35,8 @@ pub struct Link {
 }
 
 impl Link {
-    /// Asks the leader. [`ErrorCode::FailedPrecondition`]: this cluster does not pass images on.
+    /// Sends a request to the leader. Fails with [`ErrorCode::FailedPrecondition`] if this cluster
+    /// does not share images between nodes.
     pub(super) async fn ask<T: DeserializeOwned + Send + 'static>(
         &self,
         request: ImageRequest,
@@ -72,8 +73,8 @@ impl Link {
     }
 }
 
-/// Longest time for the first `bytes` of a piece. It shares its link with the other pieces that
-/// come from the same node.
+/// Returns the timeout for receiving the first `bytes` of a piece. It allows for the piece sharing
+/// bandwidth with the other pieces from the same node.
 pub(super) fn piece_time_max(bytes: usize) -> Duration {
     PIECE_WAIT_MAX + travel_time(bytes * ASKED_PER_PEER_MAX)
 }

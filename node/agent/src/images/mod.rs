@@ -1,8 +1,8 @@
 //! Images in a cluster, as one node sees them. See docs/explanations/images-in-a-cluster.md.
 //!
 //! * `board`, `uploads`, `policy`: every decision, pure.
-//! * `transfer` and `sources` get an image, `serve` and `piece_store` give it, `controller` reports
-//!   it and cleans up.
+//! * `transfer` and `sources` download an image, `serve` and `piece_store` upload it to other
+//!   nodes, and `controller` reports this node's images and cleans them up.
 //! * `leftovers` removes what the builds for stacks have left behind.
 //! * `needs` remembers which images and volumes a local clean-up must leave alone.
 //! * `steps` passes the results of build steps between trusted nodes.

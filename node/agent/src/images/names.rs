@@ -1,4 +1,4 @@
-//! Resolves a name among the images of this node, those of the others, and the registry.
+//! Resolves an image name, considering this node's images, other nodes' images, and the registry.
 
 use super::link::{Link, blocking};
 use super::policy::{Silence, stands, supersedes, undisputed};
@@ -10,11 +10,11 @@ use shoal_model::rpc::{ErrorCode, RpcError};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Longest wait for a registry while a node has a claim to the name.
+/// The timeout for the registry when some node claims to have an image with the name.
 const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long to wait for any sign of life from the registry, after `REGISTRY_WAIT_MAX` has passed.
 const PROBE_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Longest wait for the leader while this node has made an image of the name itself.
+/// The timeout for the leader's response when this node has itself created an image with the name.
 const RIVAL_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Longest wait for the leader to name the nodes' architectures.
 const ARCHITECTURES_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -32,14 +32,15 @@ pub(super) async fn claims(link: &Link, name: &Reference) -> Result<Option<NameC
     link.ask(ImageRequest::Resolve(name.clone())).await
 }
 
-/// The claims to a name, for a manager that pins it.
+/// Returns the nodes' claims to have an image with this name, for a manager that is pinning the
+/// name to a digest.
 pub(super) async fn claims_to_pin(
     link: &Link,
     name: &Reference,
 ) -> Result<Option<NameClaims>, RpcError> {
     let Some(mut naming) = claims(link, name).await? else { return Ok(None) };
-    // A name with a digest already selects either the index or a manifest, so that choice is made
-    // only for other names.
+    // A name with a digest already selects either the index or a manifest. So only for a name
+    // without a digest is it necessary to decide whether the index is needed.
     if let Some((_, first)) = naming.claims.first().filter(|_| name.digest().is_none()) {
         naming.index = needed_index(link, first, naming.index.take()).await;
     }
@@ -59,14 +60,14 @@ pub(super) async fn newest(
     }
 }
 
-/// The form in which the cluster gets an image of this node.
+/// Returns the descriptor under which a local image is distributed to the cluster.
 pub(super) async fn made(link: &Link, own: HeldImage) -> Distribution {
     let index = needed_index(link, &own.pin, own.index).await;
     distribution(own.pin, index)
 }
 
-/// Returns the index if a node needs another of its manifests than `own`. Where all nodes are
-/// alike, services are pinned to the manifest, as every version does it.
+/// Returns the image index if some node needs a manifest from it other than `own`. If all nodes
+/// have the same platform, services are pinned to the manifest instead, as in every Shoal version.
 async fn needed_index(link: &Link, own: &Pin, index: Option<IndexPin>) -> Option<IndexPin> {
     let index = index?;
     let asking = link.ask::<BTreeSet<String>>(ImageRequest::Architectures);
@@ -96,8 +97,8 @@ pub(super) async fn decide(
             Err(_) => {
                 let reason =
                     format!("the registry of `{}` did not respond in time", name.familiar());
-                // The time may have gone into the pauses that a busy registry asks for, so a probe
-                // tells a busy registry from an unreachable one.
+                // The timeout may have been caused by the pauses that a busy registry requests. So
+                // probe the registry to distinguish busy from unreachable.
                 let answers =
                     tokio::time::timeout(PROBE_WAIT_MAX, store.registry_answers(name)).await;
                 let silence =
@@ -112,7 +113,7 @@ pub(super) async fn decide(
     claimed(name, naming)
 }
 
-/// The one image that is claimed.
+/// Returns the image that the nodes claim for this name, provided that there is exactly one.
 pub(super) fn claimed(name: &Reference, naming: NameClaims) -> Result<Distribution, RpcError> {
     let pin = undisputed(name, &naming)
         .map_err(|err| RpcError::new(ErrorCode::Conflict, err.to_string()))?;

@@ -1,5 +1,5 @@
-//! Saves the leader's last list of what services need on this node, for times when no leader
-//! answers.
+//! Persists the leader's last list of the images and volumes that services need on this node, for
+//! use when no leader is reachable.
 
 use crate::disk::{AgentDisk, DiskError, FileDisk};
 use shoal_model::codec;
@@ -34,8 +34,8 @@ impl NeedsFile {
         }
     }
 
-    /// Saves the needs in each order that changes them. A failed write is tried again with the next
-    /// order.
+    /// Saves the needs whenever the leader's directives change them. A failed write is retried when
+    /// the next directives arrive.
     pub(super) async fn follow(&self, mut orders: watch::Receiver<ImageDirectives>) {
         let mut saved = None;
         let mut is_failing = false;

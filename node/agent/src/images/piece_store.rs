@@ -24,7 +24,7 @@ pub(super) struct PieceStore {
     pub(super) log: watch::Sender<Vec<(usize, u32, PieceHash)>>,
     /// Cancelled when the transfer has failed.
     pub(super) withdrawn: CancellationToken,
-    /// The nodes that the leader has permitted.
+    /// The keys of the nodes that the leader has authorized to download this image.
     pub(super) permitted_keys: Mutex<BTreeSet<KeyDigest>>,
     blobs: Mutex<BTreeMap<usize, Blob>>,
     writing: Mutex<()>,
@@ -84,7 +84,7 @@ impl PieceStore {
         self.log.send_modify(|log| log.push((at, index, hash)));
     }
 
-    /// A piece with that hash, as the disk has it now. Blocks.
+    /// Reads the piece with the given hash, returning its current content on disk. Blocks.
     pub(super) fn read(&self, blob: &Digest, index: u32, hash: PieceHash) -> io::Result<Vec<u8>> {
         let body = self.position(blob).and_then(|at| {
             let blobs = self.blobs.lock();
@@ -94,8 +94,8 @@ impl PieceStore {
         body.ok_or(io::ErrorKind::NotFound)?.read(index)
     }
 
-    /// Adds the pieces of blobs that the store has. Blocks, but not for longer than the piece store
-    /// is in use.
+    /// Hashes and adds the pieces of those `blobs` that are in the image store. Blocks, but returns
+    /// early once the piece store is dropped.
     pub(super) fn hash(
         piece_store: &Weak<Self>,
         store: &ImageStore,

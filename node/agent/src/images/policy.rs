@@ -8,7 +8,7 @@ use shoal_model::messages::images::{
 };
 use std::time::Duration;
 
-/// A node that has got nothing for this long stops waiting for the others.
+/// A node that has received no data for this long stops waiting for other nodes.
 const ABANDONED_AFTER_MS: u64 = 3 * STARVED_AFTER_MS;
 
 /// The daemon's settings for images in a cluster.
@@ -43,7 +43,8 @@ pub(super) enum Course {
     GiveUp,
 }
 
-/// `guide` is `None` while no leader answers. `idle_ms` is the time since anything arrived.
+/// Decides how to use the registry. `guide` is the leader's download plan, or `None` while no
+/// leader responds. `idle_ms` is the time since data last arrived.
 pub(super) fn course(guide: Option<&DownloadPlan>, registry: RegistryUse, idle_ms: u64) -> Course {
     let grace_ms = if guide.is_some() { ABANDONED_AFTER_MS } else { STARVED_AFTER_MS };
     let is_alone = guide
@@ -68,9 +69,10 @@ pub(super) enum Silence {
     Faulty,
 }
 
-/// Whether a claim of this rank counts when the registry has not resolved the name. A worker must
-/// not profit from a registry's fault. But Docker Hub denies whatever it lacks, and many clusters
-/// can't reach it.
+/// Whether a node's claim of this rank is accepted when the registry has not resolved the name. A
+/// worker's image must not win just because the registry is failing. Docker Hub is an exception if
+/// it denies access or is unreachable: it denies access to any image that it lacks, and many
+/// clusters can't reach it.
 pub(super) fn stands(rank: Priority, name: &Reference, silence: Silence) -> bool {
     match (rank, silence) {
         (Priority::MadeOnWorker, Silence::Faulty) => false,
@@ -81,7 +83,8 @@ pub(super) fn stands(rank: Priority, name: &Reference, silence: Silence) -> bool
     }
 }
 
-/// Whether the leader knows something newer than `own`, of which it may not have heard yet.
+/// Whether the leader knows of a newer image than `own` under this name. The leader may not have
+/// heard of `own` yet.
 pub(super) fn supersedes(naming: &NameClaims, own: &HeldImage) -> bool {
     naming.rank == Priority::MadeOnManager
         && naming.newest > own.named_at.first().copied().unwrap_or_default()
@@ -101,7 +104,7 @@ pub(super) struct DisputedName {
     each: String,
 }
 
-/// The one image that is claimed.
+/// Returns the image that the nodes claim for this name. Fails if they claim different images.
 pub(super) fn undisputed(name: &Reference, naming: &NameClaims) -> Result<Pin, DisputedName> {
     if let [(_, pin)] = naming.claims.as_slice() {
         return Ok(pin.clone());
@@ -113,23 +116,23 @@ pub(super) fn undisputed(name: &Reference, naming: &NameClaims) -> Result<Pin, D
     Err(DisputedName { name, each })
 }
 
-/// An image that the leader has called idle.
+/// An image that the leader has reported as idle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Idle {
     pub(super) image: Digest,
     pub(super) need: Need,
     /// How long the image has been idle. It is zero the first time that the leader names it.
     pub(super) time: Duration,
-    /// A container or a build of this node uses the image. The leader does not know of these, nor
-    /// of the containers that ended tasks leave behind.
+    /// Whether a container or a build on this node uses the image. The leader does not know about
+    /// such uses, nor about the containers that ended tasks leave behind.
     pub(super) is_in_use: bool,
 }
 
-/// The next image to remove. `pressed`: the disk has passed its high mark, and is not down to the
-/// low one yet.
+/// Returns the next image to remove. `pressed` is true if disk usage has passed the high watermark
+/// and has not yet fallen to the low watermark.
 pub(super) fn victim(idle: &[Idle], keep: Duration, pressed: bool) -> Option<usize> {
-    // The leader must have listed an image as idle twice. A single order could be older than a task
-    // that has just arrived.
+    // The leader must have listed an image as idle twice, because a single list could predate a
+    // task that has just arrived.
     let confirmed = idle.iter().enumerate().filter(|(_, it)| !it.time.is_zero());
     let unused = confirmed.filter(|(_, it)| !it.is_in_use);
     let due = unused.filter(|(_, it)| pressed || (it.need == Need::Nothing && it.time >= keep));

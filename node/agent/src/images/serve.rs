@@ -1,4 +1,5 @@
-//! Gives documents and pieces to the nodes that the leader permits.
+//! Serves image documents (indexes, manifests and configurations) and blob pieces to the nodes that
+//! the leader authorizes.
 
 use super::link::{Link, blocking, piece_time_max, unavailable};
 use super::piece_store::PieceStore;
@@ -20,11 +21,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Pieces that one frame of a watch announces.
+/// The maximum number of pieces announced in one frame of a watch stream.
 const PIECES_PER_FRAME_MAX: usize = 1024;
 
-/// The most concurrent questions to the leader about callers. They share a connection with this
-/// node's session.
+/// The maximum number of concurrent requests to the leader to authorize a caller. These requests
+/// share a connection with this node's session.
 const PERMITS_ASKED_MAX: usize = 16;
 
 /// The images that this node offers now.
@@ -198,7 +199,7 @@ impl PieceServer {
     }
 }
 
-/// Sends a piece, and returns once the caller has it.
+/// Sends a piece, and returns once the requesting node has received it.
 async fn send(
     piece_store: Arc<PieceStore>,
     (blob, index, hash): (Digest, u32, PieceHash),

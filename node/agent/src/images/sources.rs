@@ -1,4 +1,4 @@
-//! The calls that bring documents and pieces: to other nodes, and to the registry.
+//! The calls that download image documents and pieces, from other nodes and from the registry.
 
 use super::board::Ask;
 use super::link::{Link, PIECE_WAIT_MAX, blocking, piece_time_max, stopping, unavailable};
@@ -24,10 +24,10 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Chunks from the registry that wait to be cut into pieces.
+/// The maximum number of chunks from the registry that are queued to be split into pieces.
 const CHUNKS_MAX: usize = 16;
 
-/// How often a piece that is still arriving tells the transfer so.
+/// How often the transfer is notified that a piece is still arriving.
 const ARRIVING_PERIOD: Duration = Duration::from_secs(1);
 
 /// An event for the loop of a transfer.
@@ -54,8 +54,8 @@ pub(super) struct Address {
     addr: SocketAddr,
 }
 
-/// The places where a node may be: its own address, and for one behind a NAT its address in the
-/// mesh.
+/// Returns the addresses at which a node may be reachable: its own address and, if it is behind a
+/// NAT, its mesh address.
 pub(super) fn addresses(engine: &EngineHandle, source: &ImagePeer) -> Vec<Address> {
     let ImagePeer { node_id, addr, key, .. } = *source;
     let expect = Expect::Node(node_id, key);
@@ -64,7 +64,8 @@ pub(super) fn addresses(engine: &EngineHandle, source: &ImagePeer) -> Vec<Addres
     [Some(addr), mesh].into_iter().flatten().map(|addr| Address { expect, addr }).collect()
 }
 
-/// Opens a call at the first of `places` that answers, and forgets those before it.
+/// Opens a call to the first address in `places` that responds, and removes the addresses before it
+/// from the list.
 pub(super) async fn open(
     link: &Link,
     places: &mut Vec<Address>,
@@ -98,7 +99,8 @@ pub(super) async fn documents(
     answer(&mut open(link, &mut places, &PeerRequest::Documents(image.clone())).await?).await
 }
 
-/// Has a node get an image, and waits for the number of bytes that it lacked.
+/// Tells a node to download an image, waits until it has, and returns the number of bytes that the
+/// node lacked.
 pub(super) async fn send_for(
     engine: &EngineHandle,
     link: &Link,
@@ -130,11 +132,13 @@ pub(super) struct FetchContext {
 
 impl FetchContext {
     async fn emit(&self, news: News) {
-        // Without a receiver the attempt is over, and this call is about to be dropped.
+        // If the receiver is gone, the attempt is over and this call is about to be dropped, so the
+        // error is ignored.
         drop(self.news.send(news).await);
     }
 
-    /// Passes a node's offers on. `found` gets the address at which the node answers.
+    /// Forwards a node's piece offers to the transfer. `found` receives the address at which the
+    /// node responded.
     pub(super) async fn watch(
         self: Arc<Self>,
         peer: NodeId,
@@ -152,7 +156,7 @@ impl FetchContext {
         self.emit(News::Gone(peer)).await;
     }
 
-    /// Asks for a piece, checks it and keeps it.
+    /// Requests a piece, verifies it and stores it.
     pub(super) async fn ask(self: Arc<Self>, place: Option<Address>, ask: Ask) {
         let news = match self.receive(place, ask).await {
             None => News::Answer(ask, None),

@@ -1,5 +1,5 @@
-//! The handle: gets images for tasks, resolves names, pushes to the cluster, and serves the bulk
-//! port.
+//! The handle for image distribution. It fetches images for tasks, resolves names, pushes to the
+//! cluster, and serves the bulk port.
 
 use super::controller::ImageController;
 use super::leftovers::{StackCaches, Sweeper};
@@ -37,13 +37,13 @@ use tokio::task::JoinSet;
 const RELEASE_PERIOD: Duration = Duration::from_secs(1);
 /// How long a local clean-up waits for the leader before it goes by the saved needs.
 const NEEDS_WAIT_MAX: Duration = Duration::from_secs(2);
-/// The pause after a spare copy has failed.
+/// The pause after a failure to fetch a spare copy of an image.
 const SPARE_PAUSE: Duration = Duration::from_secs(30);
 /// How long a manager looks for an image that another node has only just built.
 const ANNOUNCEMENT_WAIT_MAX: Duration = Duration::from_secs(10);
 const ANNOUNCEMENT_PAUSE: Duration = Duration::from_millis(100);
 
-/// This node's part in passing images on. Clones share the same state.
+/// This node's image distribution service. Clones share the same state.
 #[derive(Clone)]
 pub struct Spread(Opaque<Inner>);
 
@@ -55,8 +55,8 @@ struct Inner {
     needs: NeedsFile,
     /// The link to the cluster, and the loop that talks to the leader.
     link: Mutex<Option<(Link, JoinSet<()>)>>,
-    /// One transfer at a time for each image. Callers that waited with the same order get the last
-    /// failure.
+    /// Per-image locks that allow only one transfer of an image at a time. If a transfer fails,
+    /// callers that were waiting with an identical request get the same failure.
     turns: Mutex<BTreeMap<Digest, Weak<Turn>>>,
     received_bytes: Arc<AtomicU64>,
 }
@@ -148,11 +148,11 @@ impl Spread {
         tokio::join!(controller.announce(link, &orders), clean, keep_spares, save_needs, sweep);
     }
 
-    /// What services need of this node: the leader's answer, or without one the last that was
-    /// saved.
+    /// Returns the images and volumes that services need on this node. Asks the leader, and falls
+    /// back to the last saved list.
     ///
     /// # Errors
-    /// No leader answers, and the saved needs can't be read.
+    /// Fails if no leader responds and the saved list can't be read.
     pub fn needs(&self) -> BoxFuture<'_, Result<Needs, RpcError>> {
         Box::pin(async move {
             let ask = async {
@@ -193,8 +193,8 @@ impl Spread {
             Some(digest) => digest.clone(),
             None => {
                 let Ok(mut naming) = names::claims(&link, &name).await else { return Ok(false) };
-                // If a manager made the image, only its claim counts. Another image of that name on
-                // a worker must not keep a task from starting.
+                // If a manager created the image, only the manager's claim is used. A different
+                // image with the same name on a worker must not keep a task from starting.
                 if let Some(naming) =
                     naming.as_mut().filter(|naming| naming.rank == Priority::MadeOnManager)
                 {
@@ -217,8 +217,8 @@ impl Spread {
         }
     }
 
-    /// A name without a digest is resolved as for a task of this node, so a worker gains nothing by
-    /// announcing it.
+    /// Fetches a spare copy of an image. A name without a digest is resolved by the same rules as
+    /// for a task on this node, so a worker gains nothing by announcing an image with that name.
     async fn take_spare(&self, name: &Reference) -> Result<u64, RpcError> {
         let image = match name.digest() {
             Some(digest) => digest.clone(),
@@ -283,8 +283,8 @@ impl Spread {
         blocking(move || store.keep_platforms(&top)).await?.map_err(|err| unavailable(chain(&err)))
     }
 
-    /// Fetches an image from other nodes. The transfer outlives its caller for as long as the
-    /// leader sees a need.
+    /// Fetches an image from other nodes. The transfer continues after its caller is gone, for as
+    /// long as the leader reports that the image is needed.
     async fn transfer(&self, order: Order) -> Result<u64, Failure> {
         let inner = self.0.clone();
         let link = self.link()?;
@@ -322,8 +322,8 @@ impl Spread {
         transfer.await.map_err(|_| stopping())?
     }
 
-    /// The image that a new version of a service is pinned to. `None`: no node has made one of that
-    /// name, and only the registry can tell.
+    /// Returns the image to pin a new service version to. `None` if no node has created an image
+    /// with that name, so that only the registry can resolve it.
     pub fn resolve(
         &self,
         name: Reference,
@@ -343,7 +343,7 @@ impl Spread {
         })
     }
 
-    /// Brings an image and its tag to `nodes`, of which `own` is this one.
+    /// Copies an image and its tag to `nodes`. `own` identifies this node among them.
     pub fn push(
         &self,
         name: Reference,
@@ -434,12 +434,12 @@ impl Spread {
         })
     }
 
-    /// From now on, other builders may have the steps that `lookup` finds.
+    /// Starts to serve the cached build steps that `lookup` finds to other builders.
     pub fn offer_steps(&self, lookup: StepLookup) {
         self.0.piece_server.steps.get_or_init(|| lookup);
     }
 
-    /// From now on, the entries of stacks that have gone are removed from `caches`.
+    /// Enables the clean-up of `caches`, which removes the entries of deleted stacks.
     pub fn sweep_caches(&self, caches: Box<dyn StackCaches>) {
         self.0.sweeper.caches.get_or_init(|| caches);
     }
@@ -458,7 +458,8 @@ impl Spread {
         })
     }
 
-    /// Gets a build step from another node, with its layer on `below`.
+    /// Fetches a cached build step from another node. The step's layer is stacked on the layers in
+    /// `below`.
     pub fn find_step(
         &self,
         key: Digest,
@@ -477,8 +478,8 @@ impl Spread {
         })
     }
 
-    /// Serves [`Method::Pieces`] and [`Method::TakeImage`]. The caller has checked that the second
-    /// is from a manager.
+    /// Serves [`Method::Pieces`] and [`Method::TakeImage`]. For the latter, the caller has already
+    /// checked that the request comes from a manager.
     pub fn serve(
         &self,
         peer: PeerIdentity,

@@ -1,4 +1,4 @@
-//! Passes the results of build steps between the nodes that the leader calls builders.
+//! Shares the results of build steps between the nodes that the leader designates as builders.
 
 use super::link::{Link, PIECE_WAIT_MAX, unavailable};
 use super::sources::{addresses, answer, open};
@@ -17,8 +17,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
-/// Longest time that a step waits for the leader, and then for the builders, before it is carried
-/// out.
+/// The timeout for the leader, and then for the builders, when looking for a cached step. After
+/// that, the step is built locally.
 const SEARCH_MAX: Duration = Duration::from_secs(2);
 
 /// The builders, or none while no leader answers, because a build must not depend on the cluster.
@@ -65,8 +65,8 @@ pub(super) async fn find(
     }
 }
 
-/// Answers with `step`, if `peer` is a builder. `pace` returns the wait before each piece of its
-/// blob.
+/// Responds with `step`, if `peer` is a builder. `pace` returns the delay before sending each piece
+/// of the step's blob.
 pub(super) async fn give(
     (store, link): (&ImageStore, &Link),
     peer: &PeerIdentity,

@@ -30,24 +30,25 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-/// The first pause between two questions to the leader. It doubles up to `ASKING_PAUSE_MAX`.
+/// The initial pause between two requests to the leader. It doubles up to `ASKING_PAUSE_MAX`.
 const ASKING_PAUSE_FIRST: Duration = Duration::from_millis(25);
 const ASKING_PAUSE_MAX: Duration = Duration::from_millis(400);
 /// How often the transfer checks its pauses, and whether to use the registry.
 const TICK: Duration = Duration::from_millis(25);
 /// The pause before a node is watched again.
 const WATCH_PAUSE: Duration = Duration::from_millis(100);
-/// Longest wait for documents, a dial to a node behind a NAT included.
+/// The timeout for fetching an image's documents, including the time to connect to a node behind a
+/// NAT.
 const DOCUMENTS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The most nodes that are watched at a time, not counting origins.
 const WATCHED_MAX: usize = 16;
-/// How many attempts may end with a wrong blob.
+/// The maximum number of attempts that may fail with a corrupt blob.
 const ATTEMPTS_MAX: usize = 5;
 /// Maximum number of documents of an image: indexes, and a manifest and a configuration for each
 /// platform.
 const DOCUMENTS_MAX: usize = 128;
-/// Less than this in [`STARVED_AFTER_MS`] is a trickle, and is reported to the leader as no
-/// progress.
+/// A transfer that receives fewer bytes than this within [`STARVED_AFTER_MS`] is reported to the
+/// leader as making no progress.
 const PROGRESS_BYTES_MIN: u64 = 2 << 20;
 const NEWS_MAX: usize = 64;
 
@@ -57,15 +58,15 @@ pub(super) struct Order {
     pub(super) image: Digest,
     pub(super) name: Reference,
     pub(super) purpose: Purpose,
-    /// The registry may be asked, with these credentials.
+    /// Set if the registry may be used. The inner value is the credentials, if any.
     pub(super) registry: Option<Option<RegistryAuth>>,
 }
 
 /// Why a transfer has failed.
 #[derive(Clone)]
 pub(super) enum Failure {
-    /// The cluster does not share images, or a layer from the registry is wrong, so a plain pull
-    /// must decide.
+    /// The caller must fall back to a plain pull, because the cluster does not share images or a
+    /// layer from the registry is corrupt.
     PullInstead(RpcError),
     Final(RpcError),
 }
@@ -130,8 +131,8 @@ impl Transfer {
             failure = self.keep_asking() => Err(failure),
         };
         if ended.is_err() {
-            // The leader is told that this node has given up, so that the next node need not wait
-            // for it to use the registry.
+            // Tell the leader that this node has given up, so that the next node can use the
+            // registry without waiting for this one.
             self.state.lock().registry = RegistryUse::Unable;
             drop(self.ask_leader().await);
         }
@@ -152,7 +153,8 @@ impl Transfer {
         }
     }
 
-    /// Fails if the image is not to be had this way, or is no longer needed.
+    /// Queries the leader about this transfer. Fails if the image can't be obtained through the
+    /// cluster, or is no longer needed.
     async fn ask_leader(&self) -> Result<(), Failure> {
         let want = {
             let state = self.state.lock();
@@ -271,8 +273,8 @@ impl Transfer {
         while let Some(answer) = calls.next().await {
             let mut documents = answer.ok().flatten().unwrap_or_default();
             documents.truncate(DOCUMENTS_MAX);
-            // Only documents that follow from the digest are parsed, so an error is the image's
-            // own.
+            // Only documents that were verified against the digest are parsed, so a parse error
+            // means that the image itself is invalid.
             let outline = Outline::read(image, &documents, self.order.purpose).map_err(|err| {
                 let name = self.order.name.familiar();
                 RpcError::new(
@@ -314,8 +316,8 @@ impl Transfer {
         }
     }
 
-    /// Fetches the missing blobs. `Some` means that one was wrong, and names the node to blame, if
-    /// not the registry.
+    /// Fetches the missing blobs. Returns `Some` if a blob was corrupt. It contains the node at
+    /// fault, or no node if the registry is at fault.
     async fn attempt(
         self: &Arc<Self>,
         piece_server: &PieceServer,

@@ -1,14 +1,16 @@
-//! Which requests for pieces a node serves now, and how fast. Pure.
+//! Decides which piece requests a node serves now, and at what rate. Pure.
 
 use super::board::ASKED_PER_PEER_MAX;
 use shoal_model::NodeId;
 use shoal_model::messages::images::{PIECE_BYTES, PieceHash, PieceReply};
 use std::collections::VecDeque;
 
-/// The most concurrent uploads. Each shares its receiver's link with others, so fewer would leave
-/// an origin's link idle. More would make each piece reach its next relay later.
+/// The maximum number of concurrent uploads. Each upload shares its receiver's bandwidth with other
+/// downloads, so a lower limit would leave an origin's bandwidth unused. A higher limit would delay
+/// each piece's arrival at the next relay.
 const UPLOADS_MAX: usize = 16;
-/// A scarce piece is only sent a second time while fewer uploads than this are running.
+/// A piece that no relay has is sent a second time only while fewer than this many uploads are
+/// running.
 const UPLOADS_BESIDE_REPEAT_MAX: usize = 2;
 /// After this time an upload no longer blocks others, and sending its piece again is not a repeat.
 const MEMORY_MS: u64 = 1_500;
@@ -20,7 +22,7 @@ const BURST_US: u64 = 20_000;
 /// The uploads of a node, over all images.
 pub(super) struct Uploads {
     bytes_per_second: u64,
-    /// When the bandwidth that has been given out is used up.
+    /// The time at which the bandwidth reserved so far will have been consumed.
     spent_until_us: u64,
     open: Vec<Upload>,
     recent: VecDeque<Upload>,
@@ -39,8 +41,8 @@ impl Uploads {
         Self { bytes_per_second, spent_until_us: 0, open: Vec::new(), recent: VecDeque::new() }
     }
 
-    /// Opens an upload, and returns the microseconds that it has to wait. An origin's bandwidth
-    /// goes to the pieces that nobody has yet.
+    /// Admits an upload, and returns how many microseconds it must wait before sending. An origin's
+    /// bandwidth is reserved for pieces that no other node has yet.
     pub(super) fn admit(&mut self, new: Upload, scarce: bool) -> Result<u64, PieceReply> {
         let now_us = new.began_us;
         let is_fresh = |upload: &Upload| now_us < upload.began_us + MEMORY_MS * 1_000;
@@ -48,9 +50,9 @@ impl Uploads {
         let fresh = self.open.iter().filter(|upload| is_fresh(upload));
         let own = self.open.iter().filter(|upload| upload.peer == new.peer).count();
         let wait_us = self.spent_until_us.saturating_sub(now_us);
-        // A peer's next request may arrive before the end of its last upload is noticed. Each peer
-        // counts for no more uploads than an honest one asks for, so that no peer can use up the
-        // limit.
+        // A peer's next request may arrive before this node notices that its previous upload has
+        // ended. Count at most as many uploads per peer as a well-behaved peer would request, so
+        // that no single peer can exhaust the limit.
         let counts = |(at, upload): &(usize, &Upload)| {
             let earlier = fresh.clone().take(*at).filter(|it| it.peer == upload.peer);
             upload.peer == new.peer || earlier.count() < ASKED_PER_PEER_MAX
@@ -71,7 +73,8 @@ impl Uploads {
         Ok(self.spend(now_us))
     }
 
-    /// Takes the bandwidth for one piece, and returns the microseconds until it is there.
+    /// Reserves the bandwidth for one piece, and returns the microseconds until that bandwidth is
+    /// available.
     pub(super) fn spend(&mut self, now_us: u64) -> u64 {
         let wait_us = self.spent_until_us.saturating_sub(now_us);
         let cost_us = (PIECE_BYTES * 1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);

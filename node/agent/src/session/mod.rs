@@ -1,7 +1,8 @@
 //! The session with the leader: keeps the lease alive, takes assignments, sends statuses.
 //!
-//! A leader that answers late may be gone. The agent then looks for another one while the session
-//! continues, so that the death of a manager does not stop the tasks that depend on the lease.
+//! A leader that is late to respond may be dead. The agent then searches for another leader while
+//! it keeps the session open, so that a manager's death does not stop the tasks that depend on the
+//! lease.
 
 mod error;
 mod open;
@@ -25,7 +26,8 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-/// A batch of statuses that is not acknowledged within this, times the slowdown, is sent again.
+/// The timeout for the acknowledgement of a batch of statuses, after which the batch is resent. It
+/// is multiplied by the cluster's slowdown factor.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest pause between two listings of this node's volumes.
@@ -56,8 +58,8 @@ impl SessionLoop {
             let mut searching = None;
             open = match (self.session(open, &mut searching).await, searching) {
                 (Some(next), _) => next,
-                // In a large cluster the search may be waiting in a manager's queue, and must not
-                // lose its place.
+                // Resume the running search instead of starting a new one. In a large cluster it
+                // may be queued at a manager, and must not lose its position.
                 (None, Some(search)) => search.await,
                 (None, None) => {
                     tokio::time::sleep(self.search.delay(&mut self.random)).await;
@@ -116,8 +118,9 @@ impl SessionLoop {
                         *searching = None;
                     }
                 }
-                // These heartbeats can begin a lease, so they wait until this node knows which
-                // tasks it must no longer run.
+                // These heartbeats can start a new lease, which allows fenced tasks to start. So
+                // they are delayed until this node has its assignments, and knows which tasks it
+                // must no longer run.
                 () = tokio::time::sleep_until(open.heartbeat_at), if open.synced => {
                     open.heartbeat(&*shared.clock).await?;
                 }
@@ -165,7 +168,7 @@ impl SessionLoop {
             }
             Announcement::AwaitDrained => open.draining = Some(done),
             Announcement::Goodbye => {
-                // The good-bye ends the session, so the last statuses go before it.
+                // The good-bye message ends the session, so send the last statuses first.
                 self.report(open).await?;
                 open.send(&announcement.message()).await?;
                 // The leader ends the stream once it has read the good-bye. No new session is
@@ -205,9 +208,9 @@ impl SessionLoop {
     }
 
     async fn take(&self, open: &mut Open, message: ManagerMessage) -> Result<(), SessionError> {
-        // The setting for the cloud's metadata service must be applied before the first task. That
-        // waits for the disk and the kernel, so the list of managers is handled first: a new node
-        // answers none of the managers' questions until it has that list.
+        // The setting for the cloud metadata service must be applied before the first task starts.
+        // Applying it waits for the disk and the kernel, so the list of managers is handled first:
+        // a new node responds to no request from a manager until it has that list.
         if !open.synced && matches!(message, ManagerMessage::Assignments(_)) {
             self.tasks.shared().runtime.close_cloud_metadata(open.closes_cloud_metadata).await;
         }
@@ -274,7 +277,8 @@ fn confirm(done: oneshot::Sender<()>) {
     }
 }
 
-/// Lists the volumes after a pause. It runs beside the heartbeats, because the engine may be busy.
+/// Lists the volumes after a pause. This runs concurrently with the heartbeats, because the engine
+/// may be busy.
 async fn next_listing(tasks: Tasks) -> NodeVolumes {
     tokio::time::sleep_until(beat::next(VOLUMES_PERIOD)).await;
     tasks.volumes().await

@@ -17,27 +17,31 @@ use tokio::time::Instant;
 /// The timeout for sending one message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Periods without an answer to a heartbeat after which the session is given up.
+/// The number of heartbeat periods without a response after which the session is abandoned.
 const SILENT_PERIODS_MAX: u32 = 3;
 
-/// Round trips that are added to `SILENT_PERIODS_MAX` heartbeat periods, up to one more period.
-/// Each lost packet costs a far node at least one round trip.
+/// The number of round-trip times added to the `SILENT_PERIODS_MAX` timeout. The addition is capped
+/// at one heartbeat period. It allows for distant nodes, where each lost packet costs at least one
+/// round trip.
 const SILENT_ROUND_TRIPS_MAX: u32 = 2;
 
-/// If this many bytes arrive in one period, the answers to heartbeats are only queued behind a long
-/// message. A new session would have to start that message again.
+/// If this many bytes arrive in one heartbeat period, the heartbeat responses are assumed to be
+/// merely queued behind a long message. The session is kept, because a new session would have to
+/// transfer that message again from the start.
 const BUSY_BYTES_MIN: u64 = 1 << 10;
 
-/// An answer that takes this long is late, however long the period is. A large cluster sends
-/// heartbeats rarely, but answers them as quickly as a small one.
+/// A heartbeat response that takes this long counts as late, regardless of the heartbeat period. In
+/// a large cluster heartbeats are less frequent, but they are answered as quickly as in a small
+/// cluster.
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Heartbeats per period until the first answer: a manager that was elected just now answers once
-/// it has confirmed that it leads, and the lease from its predecessor is about to end.
+/// The number of heartbeats sent per period until the first response. The rate is higher because a
+/// newly elected manager responds only after it has confirmed its leadership, and the lease from
+/// its predecessor is about to expire.
 const FIRST_HEARTBEATS_PER_PERIOD: u32 = 4;
 
-/// Periods from the last answered heartbeat to the first one that is sent outside the session, on a
-/// separate stream.
+/// How many periods after the last answered heartbeat the agent starts to send heartbeats outside
+/// the session, on a separate stream.
 const PERIODS_BEFORE_PROLONGING: u32 = 2;
 
 /// An unanswered heartbeat.
@@ -72,7 +76,8 @@ pub(super) struct Open {
     bytes_received: u64,
     /// When a long message was last seen to be arriving.
     busy_at: Instant,
-    /// Until when a long message of this node may be on its way, with heartbeats behind it.
+    /// Until when a long message from this node may still be in transit, delaying the heartbeats
+    /// queued behind it.
     pub(super) sending_until: Instant,
     /// The shortest time in which a heartbeat of this session was answered. `None` until the first
     /// answer.
@@ -132,7 +137,8 @@ impl Open {
         }
     }
 
-    /// Takes the times that the leader has named. They change as the cluster grows or shrinks.
+    /// Applies the heartbeat period and fence timeout that the leader has sent. They change as the
+    /// cluster grows or shrinks.
     pub(super) fn set_times(&mut self, heartbeat_period_ms: u64, fence_timeout_ms: u64) {
         self.heartbeat_period = Duration::from_millis(heartbeat_period_ms.max(1));
         self.fence_timeout = Duration::from_millis(fence_timeout_ms);
@@ -140,7 +146,7 @@ impl Open {
         self.prolongation.next_at = Instant::now() + self.heartbeat_period;
     }
 
-    /// The node's description with these volume plugins, which then counts as sent.
+    /// Returns the node's description with these volume plugins, and marks it as sent.
     pub(super) fn describe(&mut self, plugins: Vec<VolumePlugin>) -> Box<NodeDescription> {
         let mut description = self.description.borrow_and_update().clone();
         description.volumes.plugins.clone_from(&plugins);
@@ -193,8 +199,8 @@ impl Open {
         self.asked.retain(|asked| asked.sequence > sequence);
     }
 
-    /// From when an answer is so late that the manager may be gone. `None` if no heartbeat waits
-    /// for one.
+    /// Returns the time from which a heartbeat response is so late that the manager may be dead.
+    /// `None` if no heartbeat is awaiting a response.
     pub(super) fn doubtful_at(&self) -> Option<Instant> {
         let wait = match self.round_trip {
             Some(_) => self.heartbeat_period.min(ANSWER_WAIT_MAX),
@@ -205,8 +211,8 @@ impl Open {
         Some(self.asked.first()?.at + wait)
     }
 
-    /// The silence after which the session is given up. The search for another leader does not wait
-    /// for that.
+    /// Returns how long heartbeats may go unanswered before the session is abandoned. The search
+    /// for another leader starts earlier than that.
     fn silence_max(&self) -> Duration {
         let for_distance = self.round_trip.unwrap_or_default() * SILENT_ROUND_TRIPS_MAX;
         self.heartbeat_period * SILENT_PERIODS_MAX + for_distance.min(self.heartbeat_period)

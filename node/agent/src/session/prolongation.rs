@@ -1,7 +1,8 @@
-//! Heartbeats beside the session, for as long as those within it get no answer.
+//! Sends heartbeats outside the session, for as long as the session's own heartbeats get no
+//! response.
 //!
-//! A long message holds up all that follows it on its stream. These heartbeats have streams of
-//! their own, so the node stays in contact and its fenced tasks keep running.
+//! A long message blocks everything behind it on its stream. These heartbeats use separate streams,
+//! so the node stays in contact and its fenced tasks keep running.
 
 use crate::tasks::Tasks;
 use futures_util::StreamExt as _;
@@ -18,7 +19,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tracing::debug;
 
-/// Heartbeat periods for which an answer is awaited, and so the most calls that are open at once.
+/// The response timeout, in heartbeat periods. This is therefore also the maximum number of
+/// concurrent calls.
 const WAIT_PERIODS_MAX: u32 = 10;
 
 /// The heartbeats that are sent on separate streams while those within one session get no answer.
@@ -46,8 +48,9 @@ impl Prolongation {
         Self { heartbeat: None, next_at: Instant::now(), calls: FuturesUnordered::new() }
     }
 
-    /// Sends the heartbeats that are due, and takes their answers. Cancel-safe. It runs only while
-    /// the session waits for the network, so an agent that hangs elsewhere still loses its lease.
+    /// Sends the heartbeats that are due, and processes their responses. Cancel-safe. This runs
+    /// only while the session is waiting for the network, so an agent that hangs elsewhere still
+    /// loses its lease.
     pub(super) async fn run(&mut self, period: Duration) -> Infallible {
         let Some(heartbeat) = &self.heartbeat else { return std::future::pending().await };
         loop {

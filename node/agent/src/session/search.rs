@@ -1,10 +1,10 @@
-//! Finds the manager that leads: asks those that are known, one a moment after the other, until one
-//! welcomes this node.
+//! Finds the leader: contacts the known managers at short intervals, until one of them accepts a
+//! session with this node.
 //!
-//! The search never blocks on one manager: a dead one costs one such delay. A manager that does not
-//! lead names the one that does. Back-off, jitter and a per-node order spread the requests of a
-//! thousand nodes when their leader dies. All times here are multiplied by the cluster's slowdown:
-//! an attempt that is given up has cost a manager a handshake.
+//! The search never blocks on one manager: a dead manager costs only one interval. A manager that
+//! is not the leader redirects to the leader. Back-off, jitter and a per-node order spread out the
+//! requests of a thousand nodes when their leader dies. All times here are multiplied by the
+//! cluster's slowdown factor, because even an abandoned attempt costs a manager a handshake.
 
 use super::error::SessionError;
 use super::open::Open;
@@ -36,19 +36,19 @@ use tracing::{debug, warn};
 const DELAY_MAX: Duration = Duration::from_millis(50);
 const DELAY_PER_SLOWDOWN: Duration = Duration::from_millis(500);
 
-/// A manager must welcome a node within this.
+/// The timeout for a manager's welcome message.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The most volumes that a hello lists. No heartbeat can be sent before the welcome, so the hello
 /// must be short. A node with more volumes lists them all in its next description.
 const HELLO_VOLUMES_MAX: usize = 200;
 
-/// The next manager is asked when the one before has not answered within this.
+/// How long to wait for one manager's response before also contacting the next manager.
 const NEXT_AFTER: Duration = Duration::from_millis(100);
 
-/// Shortest time from asking the first manager to asking it again; half as much again each time, up
-/// to [`ROUND_MAX`]. A new leader declares a node down after three seconds, so the first rounds are
-/// short.
+/// The initial interval between two rounds of contacting the managers. It grows by half each round,
+/// up to [`ROUND_MAX`]. The first rounds are short because a new leader declares a node down after
+/// three seconds.
 const ROUND_MIN: Duration = Duration::from_millis(100);
 
 /// The longest time between two rounds of asking the managers.
@@ -60,9 +60,9 @@ pub(crate) struct Search {
     pub(crate) tasks: Tasks,
     pub(crate) description: watch::Receiver<NodeDescription>,
     pub(crate) state: watch::Sender<SessionState>,
-    /// The slowdown that a leader has last named.
+    /// The slowdown factor last received from a leader.
     pub(crate) slowdown: AtomicU32,
-    /// Cancelled once a leader has said that another machine is this node.
+    /// Cancelled once a leader has reported that another machine uses this node's identity.
     pub(crate) cloned: CancellationToken,
 }
 
@@ -77,7 +77,8 @@ impl Search {
         time * self.slowdown.load(Ordering::Relaxed)
     }
 
-    /// The wait before a search once a session has ended. All nodes' sessions may end at once.
+    /// Returns the delay before a search once a session has ended. It spreads the load, because all
+    /// nodes' sessions may end at once.
     pub(super) fn delay(&self, random: &mut StdRng) -> Duration {
         let for_crowd = self.slowed(DELAY_PER_SLOWDOWN) - DELAY_PER_SLOWDOWN;
         jittered(DELAY_MAX, random) + for_crowd.mul_f64(random.random())
@@ -178,8 +179,8 @@ impl Search {
             opened = self.connector.open(addr, manager, Method::Session).await;
         }
         let stream = opened?;
-        // Further calls of this session go only to the manager that has answered. Any manager's
-        // certificate may be enough now, but not after another manager has been demoted.
+        // Further calls in this session are pinned to the manager that responded. Accepting any
+        // manager's certificate may be safe now, but would not be after another manager is demoted.
         let manager = stream.callee().map_or(manager, |(id, key)| Expect::Node(id, Some(key)));
         let mut open = Open::new(addr, manager, stream, self.description.clone());
         open.volumes = self.tasks.volumes_unless_busy().await;
@@ -244,7 +245,7 @@ fn is_unknown_manager(err: &SessionError) -> bool {
         if found.role == NodeRole::Manager)
 }
 
-/// Between half of `time` and all of it.
+/// Returns a random duration between half of `time` and `time`.
 fn jittered(time: Duration, random: &mut StdRng) -> Duration {
     time.mul_f64(0.5 + random.random::<f64>() / 2.0)
 }

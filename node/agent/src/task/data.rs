@@ -12,7 +12,8 @@ const SEARCH_PERIOD_MIN: Duration = Duration::from_secs(10);
 const SEARCH_PERIOD_MAX: Duration = Duration::from_secs(300);
 
 impl Driver {
-    /// Notes the volumes of a new container, with what is known of them from earlier ones.
+    /// Records the anonymous volumes of a new container, carrying over what is known about them
+    /// from earlier containers.
     pub(super) fn note_anonymous_volumes(&mut self, task: &Task, running: &Running) {
         if task.spec.lifecycle != Lifecycle::Compose {
             return;

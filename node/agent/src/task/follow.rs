@@ -15,8 +15,9 @@ use tracing::warn;
 /// The least time between two reports of out-of-memory kills that a task has survived.
 const KILL_REPORT_PAUSE_MIN: Duration = Duration::from_secs(10);
 
-/// A timer that fires later than this shows that the daemon has stood still. The exit of a
-/// container may then be on its way, so the daemon watches for this long before it reports a proof.
+/// A timer that fires more than this late shows that the daemon was stalled. A container's exit
+/// event may then still be undelivered, so the daemon waits this long before it reports the task's
+/// healthy time.
 const STALL_MAX: Duration = Duration::from_millis(500);
 
 impl Driver {
@@ -49,7 +50,8 @@ impl Driver {
         let shared = Arc::clone(&self.shared);
         let is_unhealthy = running.health == Health::Unhealthy;
         let is_spared = is_unhealthy && !grace_left.is_zero();
-        // The liveness probe decides, or else the health check.
+        // The liveness probe decides whether the container is dead. Without a liveness probe, the
+        // health check decides.
         let dead = match task.spec.liveness {
             Some(_) => probes.conclusion().dead.map(|why| format!("{}{why}", ExitRecord::NOT_LIVE)),
             None => (is_unhealthy && !is_spared).then(|| ExitRecord::UNHEALTHY.to_owned()),
@@ -95,7 +97,8 @@ impl Driver {
     }
 
     /// Reports the last out-of-memory kill. Below feature level 11, each new status restarts an
-    /// update's monitor window, so the pause until the next report outlasts that window.
+    /// update's monitor window. So the pause before the next report is made longer than that
+    /// window.
     fn report_kill(&mut self, task: &Task) {
         let window = Duration::from_nanos(task.monitor_ns.unwrap_or(0));
         self.next_kill_report = Instant::now() + KILL_REPORT_PAUSE_MIN + window * 2;

@@ -26,10 +26,10 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 use tracing::warn;
 
-/// The pauses after failures of the runtime that may pass.
+/// The back-off after runtime failures that may be transient.
 const RUNTIME_BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
 
-/// How often a task asks for a volume that is withheld.
+/// How often a task retries a volume that is not available to it yet.
 const WITHHELD_PERIOD: Duration = Duration::from_millis(250);
 
 /// Attempts to bring a task up before it is reported as failed, so that managers may try another
@@ -78,8 +78,9 @@ impl Shared {
         Grant::lets_run(self.lease.grant(), task, self.clock.boottime_ns())
     }
 
-    /// Awaits `wait` while renewing the deadline of a container that must not outlive the node's
-    /// lease. Even a container that is asked to stop needs its whole grace period.
+    /// Awaits `wait`, and meanwhile keeps renewing the fencing deadline of the container, if it has
+    /// one. This is needed even while the container is stopping, because it must get its whole
+    /// grace period.
     async fn leased<T>(&self, task: &Task, id: ContainerId, wait: impl Future<Output = T>) -> T {
         let fenced = task.on_partition == OnPartition::Stop;
         tokio::select! {
@@ -118,9 +119,10 @@ pub(crate) struct Driver {
     may_be_fenced: bool,
     /// The probes of the running container.
     probes: Option<Probes>,
-    /// When the last kill for memory may get into the status.
+    /// The earliest time at which the last out-of-memory kill may be added to the status.
     next_kill_report: Instant,
-    /// The earliest time for the next proof, after the daemon has stood still.
+    /// The earliest time at which the task's healthy time may be reported, after the daemon was
+    /// stalled.
     no_proof_before: Instant,
     /// Containers made so far.
     made: u32,
@@ -128,8 +130,8 @@ pub(crate) struct Driver {
 }
 
 impl Driver {
-    /// A driver that goes on from `status`, with the containers that were found. Also returns the
-    /// old containers that must be removed.
+    /// Creates a driver that resumes from `status`, with the existing containers that were found.
+    /// Also returns the old containers that must be removed.
     pub(crate) fn new(
         shared: Arc<Shared>,
         assignment: watch::Receiver<Assignment>,
@@ -162,7 +164,8 @@ impl Driver {
         (driver, stale)
     }
 
-    /// Runs until the task is forgotten; `may_forget` says whether that still holds.
+    /// Runs until the task is forgotten. Before the loop ends, it calls `may_forget` to confirm
+    /// that the task was not assigned again.
     pub(crate) async fn run(mut self, may_forget: impl Fn(TaskId) -> bool) {
         loop {
             let assignment = self.assignment.borrow_and_update().clone();
@@ -196,8 +199,9 @@ impl Driver {
     async fn act(&mut self, action: Action, assignment: &Assignment) -> Result<bool, RuntimeError> {
         let task = &assignment.task;
         if task.on_partition == OnPartition::Stop {
-            // After a partition the assignment can overtake the lease. The old deadline would kill
-            // the container, so fencing begins only once the lease is renewed.
+            // After a partition, the new assignment can arrive before the lease is renewed.
+            // Applying the old deadline would kill the container, so fencing begins only after the
+            // renewal.
             if action == Action::Follow && !self.may_be_fenced && !self.shared.has_lease(task) {
                 return Ok(self.await_lease().await);
             }
@@ -249,7 +253,8 @@ impl Driver {
             }
             (Action::Follow, Some(id)) => {
                 let put = runtime.put_files(task, files, container);
-                // A failure must not keep the container from being followed, or from its lease.
+                // A failure here must not stop the agent from monitoring the container, or from
+                // renewing its fencing deadline.
                 if let Err(err) = self.shared.leased(task, id, put).await {
                     warn!(task_id = %self.id, %err, "failed to pass on a new secret or config");
                 }

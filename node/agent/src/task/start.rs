@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a replacement without a probe or health check stays out of rotation while it listens on
-/// no port. A program that never listens costs each batch of an update this time.
+/// How long a replacement task without a probe or health check stays out of rotation while it
+/// listens on no port. For a program that never listens, each batch of an update is delayed by this
+/// time.
 const LISTEN_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The shortest time between two reports of a pull's progress. Each is a write to the store, so the
@@ -63,12 +64,12 @@ impl Driver {
             .then(|| self.shared.lease.deadline())
             .flatten();
         let mut task = task.clone();
-        // Once the task has run, its volumes hold data, so they must exist and are not created
-        // anew. One may be missing after a reboot, if its disk is not mounted.
+        // Once the task has run, its volumes contain data, so they must exist and must not be
+        // recreated. A volume may be missing after a reboot, if its disk is not mounted.
         let has_run = self.local.status.state == TaskState::Running;
         task.volumes.iter_mut().for_each(|volume| volume.must_exist |= has_run);
-        // An earlier task that is between two of its containers still needs its anonymous volumes,
-        // so they are not inherited until it has ended.
+        // An earlier task that is about to restart its container still needs its anonymous volumes,
+        // so they are not inherited until that task has ended.
         let reports = &self.shared.reports;
         task.terms
             .inherits_from
@@ -90,8 +91,8 @@ impl Driver {
         }
         let permit = self.shared.starts.acquire().await;
         if task.on_partition == OnPartition::Stop {
-            // Making the container, and the wait for this permit, may have outlived the deadline
-            // that the container was made with. So the deadline is renewed before the start.
+            // The deadline that the container was created with may have passed during its creation
+            // or the wait for this permit. So renew the deadline before starting the container.
             match self.shared.lease.deadline() {
                 Some(deadline) if self.shared.has_lease(task) => {
                     self.shared.runtime.renew(id, deadline).await?;
@@ -119,8 +120,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Handles a program that can't be started. The first start fails the task, and later ones
-    /// follow the restart policy.
+    /// Handles a program that can't be started. If this was the task's first start, the task fails.
+    /// Later starts follow the restart policy.
     pub(super) fn start_failed(&mut self, task: &Task, exit_code: i32, reason: String) {
         if self.local.status.state < TaskState::Running {
             self.report(TaskState::Failed, "could not be started", Some(reason));

@@ -1,7 +1,7 @@
 //! What each route is called in the audit log, and when it is recorded.
 //!
-//! A route that is not listed here is recorded all the same, under its method and path: always if
-//! it may write or hands out a secret, and otherwise when it is refused.
+//! A route that is not listed here is still recorded, under its method and path. It is always
+//! recorded if it may write or returns a secret, and otherwise only when it is refused.
 
 use http::Method;
 use shoal_history::audit::Record;
@@ -17,8 +17,9 @@ const ALWAYS: [&str; 6] = ["providers", "audit", "access", "access-tokens", "all
 /// image's name.
 const IMAGE_VERBS: &str = "* /images/{}";
 
-/// Each route's method and path, without [`PREFIX`] and without the names of its parameters. One of
-/// the kind `Read` changes nothing, or only prepares another that is recorded.
+/// The audit kind and description of each route, keyed by method and path. Paths omit [`PREFIX`]
+/// and the parameter names. A route of the kind `Read` changes nothing, or only prepares another
+/// request that is recorded.
 const ROUTES: &[(&str, AuditKind, &str)] = &[
     ("POST /auth", Read, "check registry login"),
     ("POST /build", Write, "build image"),
@@ -182,11 +183,11 @@ const ROUTES: &[(&str, AuditKind, &str)] = &[
     ("DELETE /audit/receivers/{}", Log, "remove audit receiver"),
 ];
 
-/// When a request is recorded. One that is refused always is, unless recording is off.
+/// When a request is recorded. A refused request is always recorded, unless recording is off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum When {
     Refused,
-    /// If it fails, or if it logs somebody in.
+    /// Recorded if the request fails, or if it logs somebody in.
     Login,
     Recording,
     /// Even while recording is off.
@@ -204,8 +205,8 @@ pub(crate) struct Action {
 }
 
 impl Action {
-    /// The action of a row of the route table. A row without a method writes if it needs the
-    /// permission for that.
+    /// Returns the action for a row of the route table. A row without a method counts as a write if
+    /// it requires write permission.
     pub(crate) fn of(
         method: Option<&Method>,
         path: &str,
@@ -237,7 +238,7 @@ impl Action {
         Self { kind, when, noun: noun(&segments), route, words }
     }
 
-    /// What the route and the `name` in the path say about a request.
+    /// Creates the initial audit record for a request, from its route and the `name` in its path.
     pub(super) fn record(&self, method: &Method, name: Option<&str>) -> Record {
         let verb = name.and_then(|name| name.rsplit_once('/'));
         let (words, name) = match verb.filter(|_| method == Method::POST) {
@@ -252,13 +253,13 @@ impl Action {
         Record { kind: self.kind, action: words.to_owned(), object, stack, ..Record::default() }
     }
 
-    /// Whether the action can make this node a manager. Only afterwards can that manager's store
-    /// say whether to record the request.
+    /// Whether the action can make this node a manager. If so, whether to record the request is
+    /// known only afterwards, from the new manager's store.
     pub(super) fn may_start_manager(&self) -> bool {
         self.kind == Write && self.route.starts_with("POST /swarm/")
     }
 
-    /// Whether it has plain words, and not only its method and path.
+    /// Whether the action has a human-readable description, and not only its method and path.
     #[cfg(test)]
     pub(crate) fn has_words(&self) -> bool {
         self.words != self.route

@@ -1,8 +1,8 @@
 //! Records requests in the audit log. See docs/reference/audit.md.
 //!
-//! The route table sends every request through [`recorded`], so no route can do without. `actions`
-//! says what each route is called and when it is recorded. Handlers add what only they know through
-//! `api.audit`.
+//! The route table sends every request through [`recorded`], so no route can bypass the audit log.
+//! `actions` defines each route's name and when it is recorded. Handlers add details that only they
+//! know through `api.audit`.
 
 mod actions;
 
@@ -30,11 +30,12 @@ use shoal_wire::v1::{ErrorCode, word};
 use std::net::SocketAddr;
 use tokio_util::sync::CancellationToken;
 
-/// The key with which a line of Docker's progress reports a failure. Inside a text its quotes would
-/// be escaped.
+/// The JSON key that marks a failure in a line of Docker's progress stream. It can't match inside a
+/// string value, where its quotes would be escaped.
 const PROGRESS_FAILURE: &[u8] = br#""errorDetail":"#;
 
-/// A request that has begun. If it is dropped before its end, its outcome is unknown.
+/// A request in progress. If this is dropped before the request ends, the outcome is recorded as
+/// unknown.
 pub(crate) struct Pending(Option<Trail>);
 
 impl Pending {
@@ -116,9 +117,9 @@ pub(crate) async fn recorded(
     Ok(response)
 }
 
-/// Records a request, such as a restore, if it has made this node a manager that records. A machine
-/// that has an audit log records it in any case, because the cluster that it now has may be one
-/// that does not.
+/// Records a request, such as a restore, after it has finished, if it made this node a manager with
+/// audit recording on. If the machine already has an audit log, the request is recorded even if the
+/// new cluster has recording off.
 async fn recorded_afterwards(
     api: Api,
     request: Request,
@@ -133,21 +134,21 @@ async fn recorded_afterwards(
     response
 }
 
-/// Begins a write that is no request of HTTP, such as a call of gRPC.
+/// Starts the audit record of a write that is not an HTTP request, such as a gRPC call.
 pub(crate) async fn begin_write(api: &Api, words: &'static str) -> Pending {
     let trail = trail_of(api, &api.caller, AuditKind::Write, words);
     trail.begin().await;
     Pending(Some(trail))
 }
 
-/// Records a refusal of the caller that no route has seen.
+/// Records a refusal that happened before the request reached any route.
 pub(crate) fn refused(api: &Api, words: &'static str) {
     let reason = word(&ErrorCode::PermissionDenied);
     trail_of(api, &api.caller, AuditKind::Write, words).end(AuditOutcome::Refused, Some(reason));
 }
 
-/// Records that somebody was turned away at the port for people, before any route. `shown` is what
-/// it has tried.
+/// Records that a client was rejected at the access port, before reaching any route. `shown` is
+/// what the client presented.
 pub(crate) fn stranger_refused(
     api: &Api,
     address: SocketAddr,
@@ -186,8 +187,8 @@ fn recording(api: &Api) -> Option<bool> {
     api.audit.ops.as_ref().filter(|_| api.caller.confinement.is_none())?.is_recording()
 }
 
-/// Names the object of a request that no handler will see. The trail itself looks up an object of
-/// the cluster in the path.
+/// Adds the target object to the audit record of a refused request, which no handler will see. If
+/// the path names a cluster object, the trail looks it up itself.
 async fn name_refused(api: &Api, noun: Noun, in_path: Option<&str>, asked: Option<Asked>) {
     if let Some(text) = in_path {
         return name_container(api, noun, text).await;
@@ -200,8 +201,8 @@ async fn name_refused(api: &Api, noun: Noun, in_path: Option<&str>, asked: Optio
     }
 }
 
-/// Puts the container's name into the audit record. Clients mostly name containers by their ids,
-/// which say nothing once the container is gone.
+/// Adds the container's name to the audit record. Clients mostly refer to containers by id, which
+/// is meaningless once the container is removed.
 async fn name_container(api: &Api, noun: Noun, text: &str) {
     // The name goes only into the record, never to the caller.
     let engine = api.engine_unchecked();
@@ -218,7 +219,8 @@ async fn name_container(api: &Api, noun: Noun, text: &str) {
     }
 }
 
-/// Of an error only the code is taken, because its text may quote the request.
+/// Returns the audit outcome of a response. For an error, only the code is recorded, because the
+/// message may include parts of the request.
 fn outcome_of(response: &Response) -> (AuditOutcome, Option<String>) {
     let status = response.status();
     let error = response.extensions().get::<ApiError>();

@@ -52,7 +52,8 @@ pub(crate) fn options(params: &Params, headers: &HeaderMap) -> ApiResult<BuildOp
             .filter(|name| !name.is_empty())
             .map(shoal_engine::new_tag)
             .transpose()?,
-        // `--build-arg NAME` without such a variable leaves the default in place.
+        // `--build-arg NAME` has no value if the client has no such environment variable. The
+        // default then applies.
         args: args.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
         labels: json_param(params, "labels")?,
         platform: platforms.next(),

@@ -23,7 +23,8 @@ const SUBNET_SIZE_MAX: u8 = 29;
 const NS_PER_MS: u64 = 1_000_000;
 const NS_PER_S: u64 = 1_000_000_000;
 
-/// Whether the user accepts the routes that Traefik's labels open with these settings.
+/// Whether the request confirms that the user accepts the routes that Traefik's labels would open
+/// under these settings.
 pub(crate) fn accepts_label_routes(body: &wire::SwarmSpec) -> bool {
     let mut body = body.clone();
     body.labels_to_settings().is_ok() && body.shoal.traefik_reviewed == Some(true)
@@ -97,7 +98,7 @@ fn authority(
 ) -> ApiResult<Option<RootCa>> {
     non_zero(config.node_cert_expiry / NS_PER_S, &mut spec.node_cert_expiry_s);
     non_zero(config.force_rotate, &mut spec.force_rotate);
-    // Go leaves an empty list out, so an absent one removes them all.
+    // Go omits an empty list, so an absent field removes all external CAs.
     spec.external_cas = at.each("ExternalCAs", config.external_cas, external_ca)?;
     let certificate = config.signing_ca_cert;
     let key = config.signing_ca_key.0;

@@ -13,7 +13,7 @@ pub(crate) fn read_healthcheck(mut check: HealthConfig, at: &BodyPath) -> ApiRes
         .first()
         .is_some_and(|it| !matches!(it.as_str(), "" | "NONE" | "CMD" | "CMD-SHELL"))
     {
-        // Docker runs the container without a check too.
+        // In this case Docker also runs the container without a health check.
         at.warn("the health check is off: its first word must be NONE, CMD or CMD-SHELL");
         check.test = HealthConfig::disabled().test;
     }

@@ -131,7 +131,8 @@ fn health(health: &Health) -> wire::Health {
     wire::Health { status, failing_streak: health.failing_streak, log: Some(log.collect()) }
 }
 
-/// A container that shares its host name shows none, because `create` would refuse one.
+/// Returns the host name to show. It is empty for a container that shares its host name, because
+/// `create` would reject a host name for such a container.
 fn hostname(info: &ContainerInfo) -> String {
     let is_shared = info.config.host.uts_mode == shoal_engine::NamespaceMode::Host
         || matches!(info.network_mode, NetworkMode::Container(_));

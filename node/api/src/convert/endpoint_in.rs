@@ -1,4 +1,5 @@
-//! Reads a container's networks and ports. The engine decides what a network can grant.
+//! Reads a container's networks and ports. The engine later validates which settings a network
+//! supports.
 
 use super::network_in::parsed;
 use crate::body::BodyPath;
@@ -20,8 +21,8 @@ pub(crate) fn endpoints(config: NetworkingConfig, at: &BodyPath) -> ApiResult<Ve
     all.map(|(name, settings)| endpoint(&name, settings, &at.field(&name))).collect()
 }
 
-/// Reads the settings in one network. They may come from an inspection, whose other fields are
-/// ignored.
+/// Reads a container's settings for one network. The input may be the output of an inspect request,
+/// whose extra fields are ignored.
 pub(crate) fn endpoint(
     network: &str,
     settings: EndpointSettings,
@@ -33,8 +34,8 @@ pub(crate) fn endpoint(
     preferred.extend(parsed::<IpAddr>(&settings.ip_address, at, "IPAddress", "an address")?);
     let ipv6 = &settings.global_ipv6_address;
     preferred.extend(parsed::<IpAddr>(ipv6, at, "GlobalIPv6Address", "an address")?);
-    // Hardware addresses are derived from IPv4 addresses. A derived one is not kept, because it
-    // would collide with that of the next container that gets the IPv4 address.
+    // MAC addresses are derived from IPv4 addresses. A derived MAC address is dropped, because it
+    // would collide with the MAC address of the next container that gets this IPv4 address.
     let is_derived = |mac: &Mac| match preferred.first() {
         Some(IpAddr::V4(address)) => mac.0.ends_with(&address.octets()),
         _ => false,

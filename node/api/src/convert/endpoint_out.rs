@@ -36,7 +36,8 @@ pub(crate) fn settings(info: &ContainerInfo, version: ApiVersion) -> NetworkSett
     }
 }
 
-/// The attachments. A container that does not run shows the networks that it will be in.
+/// Returns the container's network attachments. For a container that is not running, these are the
+/// networks that it will join.
 pub(crate) fn networks(
     info: &ContainerInfo,
     version: ApiVersion,

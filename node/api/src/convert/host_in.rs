@@ -11,7 +11,7 @@ use shoal_wire::docker::host as wire;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Reads every field of `HostConfig`, or refuses it by name.
+/// Reads `HostConfig`. Each field is either converted, or rejected with an error that names it.
 pub(crate) fn host_config(mut host: wire::HostConfig, at: &BodyPath) -> ApiResult<HostConfig> {
     check(&host, at)?;
     let resources = limits::take(&mut host, at)?;
@@ -73,7 +73,7 @@ pub(crate) fn host_config(mut host: wire::HostConfig, at: &BodyPath) -> ApiResul
     })
 }
 
-/// Refuses the values that the engine has no meaning for.
+/// Rejects the values that the engine does not support.
 fn check(host: &wire::HostConfig, at: &BodyPath) -> ApiResult<()> {
     let wire::HostConfig { isolation, runtime, userns_mode, .. } = host;
     if !matches!(isolation.to_ascii_lowercase().as_str(), "" | "default") {

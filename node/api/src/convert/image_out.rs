@@ -1,4 +1,4 @@
-//! Writes images and what happens to them.
+//! Converts images and the results of image operations to their API form.
 
 use crate::time::{NEVER, rfc3339_or_never, unix_seconds};
 use crate::version::ApiVersion;
@@ -168,7 +168,8 @@ pub(crate) fn removed(removed: &[Removed]) -> Vec<wire::Removed> {
     removed.iter().map(write).collect()
 }
 
-/// A descriptor that the image store has parsed and written again, so it has the shape of one.
+/// Converts a descriptor that the image store has already parsed and re-serialized, so it is known
+/// to be well-formed.
 pub(crate) fn descriptor(json: Value) -> wire::Descriptor {
     go::decode(json).map(|it| it.value).unwrap_or_default()
 }

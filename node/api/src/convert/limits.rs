@@ -1,5 +1,5 @@
-//! Resource limits, which stand flat in `HostConfig` and in the body of an update, in both
-//! directions.
+//! Converts resource limits to and from their API form. They are top-level fields in `HostConfig`
+//! and in the body of an update.
 
 use crate::body::BodyPath;
 use crate::error::ApiResult;
@@ -58,7 +58,8 @@ fn take_block_devices(
         (BlockRule::WriteOperations, host.blkio_device_write_iops.take().map(rates)),
     ];
     let given = rules.into_iter().filter_map(|(rule, devices)| Some((rule, devices?)));
-    // An empty list clears the rule in an update. Older clients mean nothing by it.
+    // In an update, an empty list clears the rule. From clients before API 1.55, an empty list has
+    // no meaning and is ignored.
     given.filter(|(_, devices)| !devices.is_empty() || at.version().since(55)).collect()
 }
 

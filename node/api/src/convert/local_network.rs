@@ -30,8 +30,8 @@ pub(crate) fn driver(name: &str) -> ApiResult<Driver> {
     }
 }
 
-/// Reads the body of `POST /networks/create` apart from its driver, and whether the network is for
-/// the whole cluster.
+/// Reads the body of `POST /networks/create`, except for its driver. Also returns whether the
+/// network is cluster-wide.
 pub(crate) fn request(
     driver: Driver,
     body: wire::NetworkCreate,
@@ -70,7 +70,8 @@ pub(crate) fn cluster_network(body: wire::NetworkCreate, at: &BodyPath) -> ApiRe
     for_cluster(request(driver(&body.driver)?, body, at)?.0)
 }
 
-/// The network of the cluster from which each node makes what `request` asks for.
+/// Converts `request` to the spec of a cluster network, from which each node creates its own local
+/// instance.
 pub(crate) fn for_cluster(request: NetworkCreate) -> ApiResult<NetworkSpec> {
     let NetworkCreate { network, ipv4, ipv6 } = request;
     for (field, is_set, reason) in [

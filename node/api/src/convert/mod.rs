@@ -1,5 +1,5 @@
-//! Between Docker's JSON and the types of the engine and the model, in both directions. Pure
-//! functions only.
+//! Conversions between Docker's JSON and the types of the engine and the model, in both directions.
+//! Pure functions only.
 
 pub(crate) mod build_in;
 pub(crate) mod cluster;

@@ -58,7 +58,7 @@ pub(crate) fn network_spec(body: wire::NetworkCreate, at: &BodyPath) -> ApiResul
     })
 }
 
-/// Reads the options that have a meaning; as in Docker, any other is kept.
+/// Reads the options that Shoal supports. As in Docker, any other option is stored unchanged.
 fn mtu(at: &BodyPath, options: &Labels) -> ApiResult<Option<u32>> {
     let mut mtu = None;
     for (key, value) in options {

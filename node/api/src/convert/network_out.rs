@@ -97,7 +97,8 @@ pub(crate) fn status(view: &NetworkView) -> wire::NetworkStatus {
     wire::NetworkStatus { ipam: wire::IpamStatus { subnets: [(ipv4.to_string(), usage)].into() } }
 }
 
-/// The networks that a worker has containers or addresses in, as far as its own state tells.
+/// Returns the networks in which a worker has containers or addresses, based only on the worker's
+/// local state.
 pub(crate) fn views_of(state: &NetState) -> Vec<NetworkView> {
     let view = |network: &NetNetwork| {
         let id = network.id;
@@ -159,8 +160,8 @@ pub(crate) fn inspect(view: &NetworkView, around: &Around<'_>) -> wire::Network 
     }
 }
 
-/// Docker lists the endpoint that balances a node's connections among the containers. Here that is
-/// the gateway.
+/// Docker lists a node's load balancer endpoint among the network's containers. In Shoal, that
+/// endpoint is the gateway.
 fn balancer(network: &Network) -> wire::NetworkContainer {
     let Subnets { ipv4, gateway, ipv6, gateway_ipv6, .. } = network.subnets;
     let ipv6 =
@@ -188,7 +189,8 @@ pub(super) fn container(
     (id.to_string(), container)
 }
 
-/// The nodes that have addresses of the network; with `verbose` the blocks that they lease too.
+/// Returns the nodes that have addresses in the network. With `verbose`, their leased address
+/// blocks are included.
 fn peers(view: &NetworkView, around: &Around<'_>) -> Vec<wire::Peer> {
     let peer = |lease: &AddressLease| {
         let known = around.nodes.iter().find(|known| known.node.id == lease.node_id)?;

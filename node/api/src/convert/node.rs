@@ -81,7 +81,7 @@ fn missing_programs(description: &NodeDescription) -> Vec<String> {
 }
 
 fn description(description: &NodeDescription) -> wire::NodeDescription {
-    // Swarm shows the kernel's name of the machine here, not the OCI's.
+    // Swarm shows the kernel's architecture name here, not the OCI name.
     let architecture = kernel_architecture(&description.architecture).to_owned();
     let mut volumes = vec!["local"];
     volumes.extend(description.volumes.plugins.iter().map(|plugin| plugin.name.as_str()));

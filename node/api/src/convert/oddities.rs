@@ -1,4 +1,4 @@
-//! Settings of a service that Swarm runs, although they are odd or have no effect here. They get a
+//! Service settings that Swarm accepts, but that are odd or have no effect in Shoal. They produce a
 //! warning.
 
 use super::service_networks::NamedNetwork;
@@ -12,8 +12,8 @@ const CLOUD_LOG_DRIVERS: [&str; 3] = ["awslogs", "gcplogs", "splunk"];
 const ALL_TASKS: u32 = 1_000;
 const PERMISSION_BITS: u32 = 0o777;
 
-/// Replaces what the managers and nodes would not take by what Swarm makes of it. Returns the
-/// warnings.
+/// Replaces values that the managers and nodes would reject with the values that Swarm would
+/// effectively use. Returns the warnings.
 pub(super) fn settle(spec: &mut ServiceSpec, networks: &mut [NamedNetwork]) -> Vec<String> {
     let mut warnings = Vec::from_iter(spec.task.restart.unreachable_limit());
     let mut warn = |text: &str| warnings.push(text.to_owned());
@@ -46,8 +46,8 @@ fn task(spec: &mut TaskSpec, warn: &mut dyn FnMut(&str)) {
     {
         warn(&format!("there is no log driver `{}`: the default of each node is used", log.name));
     }
-    // A variable that is not set in a stack file leaves incomplete entries in the hosts and the DNS
-    // settings, so those are dropped with a warning.
+    // An unset variable in a stack file leaves incomplete entries in the hosts and DNS settings.
+    // Those entries are dropped with a warning.
     let ContainerSpec { hosts, dns, .. } = &mut spec.container;
     let lists =
         [(hosts, 2), (&mut dns.nameservers, 1), (&mut dns.search, 1), (&mut dns.options, 1)];

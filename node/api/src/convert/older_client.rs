@@ -1,8 +1,8 @@
 //! Keeps the fields of a service that an older Docker client does not know.
 //!
 //! `docker service update` reads the spec into the client's own types, changes it, and sends all of
-//! it back. A field that is newer than the client gets lost on the way. Without this module, a new
-//! label would take a database's `Subpath` away, or a task's `NoNewPrivileges`.
+//! it back. A field that is newer than the client is lost in this round trip. Without this module,
+//! adding a label would remove a database's `Subpath`, or a task's `NoNewPrivileges`.
 //!
 //! The version of each field is from the history of Docker's API. Fields from before 1.40, which is
 //! Docker 19.03, are not listed.
@@ -31,7 +31,7 @@ pub(crate) fn keep_unknown_fields(
     let stored = stored.resources.unwrap_or_default();
     keep(client, 41, &mut resources.limits.pids, stored.limits.pids);
     keep(client, 52, &mut resources.memory_swappiness, stored.memory_swappiness);
-    // A limit on swap is valid only beside one on memory.
+    // A swap limit is valid only together with a memory limit.
     if resources.limits.memory_bytes != 0 {
         keep(client, 52, &mut resources.swap_bytes, stored.swap_bytes);
     }

@@ -72,7 +72,7 @@ pub(super) fn of_node(resources: Resources, generic: &GenericResources) -> wire:
     amounts(resources, entries.collect())
 }
 
-/// Writes the generic resources that a task has got of its node.
+/// Writes the generic resources that were allocated to a task on its node.
 pub(super) fn of_task(task: &Task) -> Vec<GenericResource> {
     let units = &task.named_resources;
     let reserved = task.spec.generic_resources.iter().filter(|(key, _)| !key.contains('='));

@@ -11,14 +11,16 @@ use shoal_model::route::{
 };
 use shoal_wire::docker::route as wire;
 
-/// The order of routes means nothing, so they are sorted: another order is then no change.
+/// Reads the routes and sorts them. Their order has no meaning, so reordering them must not count
+/// as a change.
 pub(super) fn read_all(routes: Vec<wire::Route>, at: &BodyPath) -> ApiResult<Vec<RouteSpec>> {
     let mut routes = at.each("Routes", routes, read)?;
     routes.sort_by(|one, other| one.key.cmp(&other.key));
     Ok(routes)
 }
 
-/// Where a route stands in the request, and its name, which says more to the user than its number.
+/// A route's path in the request body, and its name, which is more useful in messages than its
+/// index.
 struct RoutePlace<'a> {
     at: &'a BodyPath,
     key: &'a RouteKey,

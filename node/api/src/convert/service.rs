@@ -130,10 +130,10 @@ fn write_filled(config: &UpdateConfig) -> wire::UpdateConfig {
     }
 }
 
-/// Takes the inserted defaults out of the update settings of a spec that a client has read with
-/// `insertDefaults`, as Docker's SDK for Python does. They are not the user's words, and must go
-/// when the service gains data or loses its route. Such a spec is known by the rollback config that
-/// was made up for it.
+/// Removes inserted defaults from the update settings of a spec that a client has read with
+/// `insertDefaults` and sent back, as Docker's SDK for Python does. The user did not choose those
+/// values, and they must stop applying when the service gains data or loses its route. Such a spec
+/// is recognized by its rollback config, which was generated on reading.
 pub(crate) fn remove_inserted_defaults(body: &mut wire::ServiceSpec, stored: &Service) {
     let inserted = with_defaults(stored);
     let is_echo = body.update_config == inserted.update_config
@@ -155,7 +155,8 @@ pub(crate) fn write_rules(rules: Rules) -> wire::UpdateRules {
     }
 }
 
-/// A virtual IP belongs to no subnet's link, so each is written as a block of one address.
+/// A virtual IP is not on any subnet's link, so each is written as a single-address prefix (/32 or
+/// /128).
 fn virtual_ips(vip: &ServiceVip) -> impl Iterator<Item = wire::VirtualIp> {
     let both = [Some(format!("{}/32", vip.ipv4)), vip.ipv6.map(|ipv6| format!("{ipv6}/128"))];
     both.into_iter()

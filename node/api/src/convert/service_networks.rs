@@ -7,7 +7,7 @@ use shoal_model::spec::NodeNetwork;
 use shoal_model::{Labels, NetworkId, TaskSpec};
 use shoal_wire::docker::task_spec::NetworkAttachmentConfig;
 
-/// A network that a service names, before it is known which one that is.
+/// A service's reference to a network, before it is resolved.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct NamedNetwork {
     /// Name or id.
@@ -52,8 +52,8 @@ pub(super) fn write(spec: &TaskSpec) -> Vec<NetworkAttachmentConfig> {
         .collect()
 }
 
-/// Puts a task into its networks. Those of the cluster are found by id, then by name, then by a
-/// prefix of the id.
+/// Resolves a task's network references and attaches it to those networks. Cluster networks are
+/// looked up by id, then by name, then by id prefix.
 pub(crate) fn resolve(
     named: Vec<NamedNetwork>,
     known: &[(NetworkId, NetworkSpec)],

@@ -20,7 +20,8 @@ use shoal_wire::docker::bind_rule::BindRule as WireBindRule;
 use shoal_wire::docker::settings::{self as wire, Rebalance, ServiceSettings};
 use shoal_wire::go::is_default;
 
-/// Puts the settings into `spec`. A time zone has no rules yet, because they are in a file.
+/// Copies the settings into `spec`. A time zone's rules are not filled in yet, because they must be
+/// read from a file.
 pub(super) fn read(
     settings: ServiceSettings,
     spec: &mut ServiceSpec,

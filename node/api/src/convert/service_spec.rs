@@ -16,7 +16,7 @@ use shoal_wire::docker::service as wire;
 use shoal_wire::docker::settings::PortSettings;
 use shoal_wire::go::is_default;
 
-/// A spec as it was read: which networks of the cluster it names is not known yet.
+/// A spec as read from a request, before its references to cluster networks are resolved.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ReadSpec {
     spec: ServiceSpec,
@@ -44,7 +44,7 @@ impl ReadSpec {
         }
     }
 
-    /// The spec with its networks found among those of the cluster.
+    /// Resolves the spec's network references against the cluster's networks, and returns the spec.
     pub(crate) fn resolve(self, known: &[(NetworkId, NetworkSpec)]) -> ApiResult<ServiceSpec> {
         let mut spec = self.spec;
         service_networks::resolve(self.networks, known, &mut spec.task)?;
@@ -83,7 +83,7 @@ pub(crate) fn read(mut body: wire::ServiceSpec, at: &BodyPath) -> ApiResult<Read
         ..ServiceSpec::default()
     };
     if job.is_some() {
-        // A job has no updates, and its config is never written.
+        // A job is never updated, so its update config is never written.
         spec.update = spec.update.unstated();
     }
     service_settings::read(body.shoal, &mut spec, &at.field("Shoal"))?;
@@ -161,7 +161,8 @@ fn write_mode(spec: &ServiceSpec) -> wire::ServiceMode {
     out
 }
 
-/// An absent config is `default`. In one that is given, an absent field is Go's zero.
+/// Reads an update config. An absent config yields `default`. Within a config that is present, an
+/// absent field has Go's zero value.
 fn read_update(
     config: Option<wire::UpdateConfig>,
     default: UpdateConfig,
@@ -183,8 +184,8 @@ fn read_update(
     })
 }
 
-/// What the user has left open stays open, so that a client which writes the spec back does not fix
-/// the defaults.
+/// Writes an update config. Fields that the user left unset stay unset, so that a client that
+/// writes the spec back does not turn the defaults into explicit settings.
 pub(super) fn write_update(config: &UpdateConfig) -> wire::UpdateConfig {
     wire::UpdateConfig {
         parallelism: config.parallelism,

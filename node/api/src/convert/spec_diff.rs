@@ -42,7 +42,8 @@ pub(crate) fn changes(
     changes
 }
 
-/// Every value by its path. Lists of things that have names are taken apart.
+/// Flattens a spec into its values, keyed by field path. Lists of named items are split into one
+/// entry per item.
 fn leaves(spec: &ServiceSpec, networks: &[(NetworkId, NetworkSpec)]) -> Leaves {
     let mut all = Leaves::new();
     flatten(

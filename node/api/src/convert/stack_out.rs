@@ -43,7 +43,7 @@ pub(crate) fn progress(progress: ServiceProgress) -> progress::Progress {
 /// The progress of one service, with the update that it is about.
 pub(crate) fn progress_of(service: &Service, own: ServiceProgress) -> progress::Progress {
     progress::Progress {
-        // The count of a scheduled job grows with each run.
+        // A scheduled job reports no generation, because its spec version increases with each run.
         generation: service.spec.schedule.is_none().then_some(service.spec_version),
         is_rollback: service.update_status.as_ref().is_some_and(|it| it.state.is_rollback()),
         ..progress(own)
@@ -210,8 +210,8 @@ pub(crate) fn content(items: Vec<Item>) -> wire::StackContent {
             Content::Network(_) | Content::Disabled(_) | Content::BuildLog(_) => {}
         }
     }
-    // A version made by a rollback that kept the current values of the variables has only a
-    // template, so that stands in for its file.
+    // A rollback that kept the variables' current values creates a version that has only a
+    // template. Use the template in place of the resolved file.
     if all.file.is_empty() {
         all.file.clone_from(&all.template);
     }

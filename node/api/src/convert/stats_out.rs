@@ -5,8 +5,8 @@ use shoal_engine::info::{ContainerStats, InterfaceStats};
 use shoal_model::ContainerId;
 use shoal_wire::docker::stats as wire;
 
-/// Writes one sample with the one before it, which the client takes rates from. A container that
-/// does not run has none.
+/// Writes one sample together with the previous sample, from which the client computes rates. A
+/// container that is not running has no samples.
 pub(crate) fn stats(
     (id, name): (ContainerId, &str),
     sample: Option<&ContainerStats>,
@@ -56,7 +56,8 @@ fn cpu(sample: &ContainerStats) -> wire::CpuStats {
 }
 
 fn block_devices(sample: Option<&ContainerStats>) -> wire::BlkioStats {
-    // Only cgroup v1 counts time by CPU. It also spells the operations with a capital.
+    // Only cgroup v1 reports per-CPU times, which identifies it here. It also capitalizes the names
+    // of the operations.
     let is_v1 = sample.is_some_and(|sample| !sample.per_cpu_ns.is_empty());
     let (read, write) = if is_v1 { ("Read", "Write") } else { ("read", "write") };
     let mut bytes = Vec::new();

@@ -217,7 +217,8 @@ fn read_placement(placement: wire::Placement, at: &BodyPath) -> Placement {
         .into_iter()
         .map(|preference| preference.spread.spread_descriptor)
         .collect();
-    // Docker takes any text, so stack files have such entries.
+    // Docker accepts any text as a placement preference, so stack files contain invalid ones. Only
+    // warn about them.
     let is_known =
         |text: &str| ["node.", "engine.labels."].iter().any(|start| text.starts_with(start));
     for descriptor in spread.iter().filter(|it| !is_known(&it.to_lowercase())) {

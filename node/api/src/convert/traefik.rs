@@ -1,4 +1,5 @@
-//! Reads and writes the cluster's settings for Traefik's labels, and what those labels open.
+//! Reads and writes the cluster's settings for Traefik's labels, and the routes that those labels
+//! open.
 
 use crate::body::BodyPath;
 use crate::error::ApiResult;
@@ -38,7 +39,7 @@ pub(crate) fn read(
     })
 }
 
-/// Only the settings for the labels, and of those only what differs from the default.
+/// Writes only the settings for Traefik's labels, and omits those that have their default value.
 pub(super) fn write(spec: &ClusterSpec) -> ClusterSettings {
     let settings = &spec.traefik;
     let list = |items: Vec<String>| Some(items).filter(|items| !items.is_empty());

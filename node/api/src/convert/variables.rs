@@ -7,7 +7,7 @@ use shoal_model::stack::variables::{
 use shoal_model::stack::{Content, Item};
 use shoal_wire::v1::variables as wire;
 
-/// What a deployment stores, and the items that its version keeps.
+/// Returns the variable changes that a deployment stores, and the items to store in its version.
 pub(crate) fn read(taken: wire::TakenVariables) -> (TakenVariables, Vec<Item>) {
     let wire::TakenVariables { revision, files, blank, .. } = taken;
     let fillings = taken.fillings.into_iter().map(|filling| Filling {

@@ -219,8 +219,8 @@ pub(crate) fn write_backup(record: &BackupRecord) -> wire::FinishedBackup {
 
 fn write_proof(volume: &Volume, proof: &Proof, node: String) -> restore::PassedRehearsal {
     let known = volume.backup_history().known;
-    // The proof and the known backup each have only a prefix of the snapshot's id. Either may be
-    // the longer one, so they are compared both ways.
+    // The restore test result and the known backup each have only a prefix of the snapshot id.
+    // Either prefix may be the longer one, so they are compared both ways.
     let backup =
         known.iter().find(|it| it.is(&proof.snapshot) || it.snapshot.starts_with(&proof.snapshot));
     restore::PassedRehearsal {
@@ -240,8 +240,8 @@ fn write_failed_restore_test(failure: &FailedRehearsal) -> restore::FailedRehear
 }
 
 fn write_operation(volume: &Volume, operation: &Operation, node: String) -> wire::VolumeOperation {
-    // After the switch the operation's target always holds the volume, so the source node is read
-    // from the former data of the previous epoch.
+    // After the switch, the volume's primary node is the operation's target. So the source node is
+    // read from the former data of the previous epoch.
     let former = volume.status.former.iter().find(|former| former.epoch + 1 == volume.epoch);
     let former = former.filter(|_| operation.step == Step::Activating);
     let stays = former.map_or(volume.node_id, |former| former.node_id) == operation.target;

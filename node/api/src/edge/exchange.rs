@@ -1,5 +1,5 @@
-//! HTTP on one connection: the version prefix, the way to the route table, and the headers of every
-//! answer.
+//! Serves HTTP on one connection: handles the version prefix, dispatches to the route table, and
+//! sets the headers of every response.
 
 use crate::connections::Connection;
 use crate::edge::table::Table;
@@ -32,7 +32,7 @@ const SMALL_QUERY_BYTES_MAX: usize = 512;
 const SMALL_BODY_BYTES_MAX: usize = 16 << 10;
 /// How long a stopping server waits for a connection that has no request in progress.
 const STOP_GRACE: Duration = Duration::from_secs(1);
-/// The paths whose answers depend on the node's place in its cluster.
+/// The paths whose responses depend on the node's cluster membership and role.
 const CLUSTER_PATHS: [&str; 9] =
     ["configs", "info", "networks", "nodes", "secrets", "services", "shoal", "swarm", "tasks"];
 
@@ -71,7 +71,8 @@ pub(crate) async fn serve_connection(
             let response = answer(request).await;
             let response = if is_v1 { with_v1_body(response) } else { response };
             rest.taken().await;
-            // The body owns the guard, so a streamed response counts until it ends.
+            // The body owns the guard, so a streamed response counts as an active request until it
+            // ends.
             let hold = move |err| {
                 let _busy = &busy;
                 err
@@ -113,7 +114,7 @@ pub(crate) async fn serve_connection(
     }
 }
 
-/// Answers a client that is known, and may therefore learn the daemon's version.
+/// Responds to an authenticated client, which is therefore allowed to learn the daemon's version.
 pub(crate) async fn answer(table: Table, api: Api, request: ApiResult<Request>) -> Response {
     let response = match request {
         Ok(request) => route(table, api, request).await,
@@ -164,9 +165,10 @@ fn is_about_one_object(path: &str) -> bool {
     }
 }
 
-/// Parsing and filtering take as long as the request says. A large one therefore leaves the
-/// runtime's threads, which also send the node's heartbeats. So does a request that has had to wait
-/// for its turn, unless it is about one object.
+/// Chooses where a request runs. The cost of parsing and filtering grows with the request's size,
+/// so a large request runs off the runtime's threads, which also send the node's heartbeats. The
+/// same applies to a request that is subject to the per-caller concurrency limit, unless it
+/// concerns a single object.
 async fn schedule(table: Table, api: Api, request: Request) -> Response {
     let uri = request.uri().clone();
     let turn = api.turns.take(&api.caller, uri.path()).await;

@@ -1,7 +1,7 @@
-//! Bounds the JSON of a caller who is no admin, before it is parsed.
+//! Limits the complexity of a non-admin caller's JSON, before it is parsed.
 //!
-//! Its length says little about the memory that it takes: the three bytes `{},` can stand for the
-//! whole spec of a service.
+//! A body's length says little about the memory needed to parse it: the three bytes `{},` can
+//! expand to a whole service spec.
 
 use axum::body::{Body, HttpBody as _};
 use axum::extract::Request;
@@ -19,8 +19,8 @@ const VALUES_MAX: usize = 300_000;
 )]
 struct TooMuchJson;
 
-/// Makes the body fail once it is over a bound. Every body counts as JSON, whatever its headers
-/// say, except for the archive of a project's files.
+/// Wraps the body so that reading it fails once a limit is exceeded. Every body is treated as JSON,
+/// whatever its headers say, except for the archive of an uploaded bind mount.
 pub(super) fn applied_to(request: Request) -> Request {
     let of_stack = request.uri().path().strip_prefix("/shoal/v1/stacks/");
     let is_archive = matches!(of_stack.and_then(|rest| rest.split_once('/')), Some((_, "files")));

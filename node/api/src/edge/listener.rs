@@ -25,13 +25,13 @@ use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::mpsc;
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-/// The most TLS clients that have not shown a certificate yet. Beyond that the oldest is dropped,
-/// so unauthenticated clients can't use up descriptors.
+/// The maximum number of TLS clients that have not presented a certificate yet. Beyond that, the
+/// oldest is dropped, so that unauthenticated clients can't exhaust file descriptors.
 const HANDSHAKES_MAX: usize = 256;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const SOCKET_MODE: u32 = 0o660;
-/// The read-only socket is guarded by its directory. Any user of a container that has the file
-/// mounted can then use it.
+/// The read-only socket is protected by its directory's permissions, not its own. This lets any
+/// user in a container use the socket once it is mounted there.
 const READ_ONLY_SOCKET_MODE: u32 = 0o666;
 const READ_ONLY_DIRECTORY_MODE: u32 = 0o750;
 
@@ -122,8 +122,8 @@ enum Kind {
 }
 
 impl Listener {
-    /// Listens at `socket` for root and `group`. The path leads here until the [`SocketFile`] is
-    /// dropped.
+    /// Listens at `socket` for root and `group`. The path refers to this listener until the
+    /// [`SocketFile`] is dropped.
     pub fn unix(socket: &Path, group: Option<&str>) -> Result<(Self, SocketFile), BindError> {
         let gid = group_id(group)?;
         let (listener, file) = bind(socket, gid, SOCKET_MODE)?;
@@ -137,7 +137,7 @@ impl Listener {
         let gid = group_id(group)?.unwrap_or_else(|| nix::unistd::getegid().as_raw());
         let directory = socket.parent().unwrap_or(socket);
         let failed = &failed("create", &directory.to_string_lossy());
-        // Others may pass through the directories above it, as the engine's run root allows.
+        // Other users may traverse the parent directories, as with the engine's run root.
         std::fs::DirBuilder::new().recursive(true).mode(0o711).create(directory).map_err(failed)?;
         std::os::unix::fs::chown(directory, None, Some(gid)).map_err(failed)?;
         let mode = std::fs::Permissions::from_mode(READ_ONLY_DIRECTORY_MODE);
@@ -152,7 +152,8 @@ impl Listener {
         Self::adopt(listener.into(), tls)
     }
 
-    /// Takes a socket that listens already. The group of a unix socket's file may use it.
+    /// Adopts a socket that is already listening. For a unix socket, the group that owns its file
+    /// may use it.
     pub fn adopt(socket: OwnedFd, tls: Option<&TlsFiles>) -> Result<Self, BindError> {
         let failed = &failed("listen on", "fd://");
         let unix = std::os::unix::net::UnixListener::from(socket);
@@ -237,8 +238,8 @@ fn bind(
     mode: u32,
 ) -> Result<(UnixListener, SocketFile), BindError> {
     let failed = &failed("listen on", &socket.to_string_lossy());
-    // `socket-keeper` is queried before checking whether the socket is in use: if the last daemon
-    // was killed, that process frees the path before it answers.
+    // Query `socket-keeper` before checking whether the socket is in use. If the previous daemon
+    // was killed, `socket-keeper` frees the path before it responds.
     let kept = socket_keeper::take(socket).unwrap_or_else(|err| {
         tracing::warn!(%err, path = %socket.display(), "failed to get the socket from `socket-keeper`");
         None

@@ -1,9 +1,9 @@
 //! Where requests enter: who is calling, which permission a route needs, and what a reader may see.
 //!
 //! A listener yields a connection with its [`crate::caller::Caller`]. The route table checks the
-//! caller's permission before a handler sees the request. The leader decides about the objects of
-//! the cluster. A handler that asks a node or the engine itself keeps the answer to the stacks that
-//! the caller sees.
+//! caller's permission before a handler sees the request. The leader authorizes access to cluster
+//! objects. A handler that queries a node or the engine directly must itself restrict the response
+//! to the stacks that the caller may see.
 
 pub(crate) mod exchange;
 mod json_bounds;

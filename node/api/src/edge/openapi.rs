@@ -37,7 +37,7 @@ pub(crate) fn document(routes: &[Route]) -> Value {
     ])
 }
 
-/// The rows of a Markdown table: each route with its permission and its least role.
+/// Returns the rows of a Markdown table that lists each route with its permission and minimum role.
 #[cfg(test)]
 pub(crate) fn permissions(routes: &[Route]) -> String {
     let mut routes: Vec<_> = routes.iter().collect();

@@ -22,7 +22,7 @@ pub(crate) enum PeerError {
     Denied { uid: u32, way_in: String },
 }
 
-/// Lets root, the user that runs this daemon, and members of the socket's group in.
+/// Admits root, the user that runs this daemon, and members of the socket's group.
 pub(crate) fn check(stream: &UnixStream, socket_gid: u32) -> Result<(), PeerError> {
     let peer = stream.peer_cred().map_err(|err| PeerError::Credentials { err })?;
     if peer.uid() == 0 || peer.uid() == nix::unistd::geteuid().as_raw() {

@@ -1,9 +1,9 @@
-//! Removes everything that may hold a password from the values that a reader gets.
+//! Removes everything that may contain a password from the values returned to a read-only caller.
 //!
 //! Each function builds a new value from the fields that are known to be harmless. A field that is
-//! added later is therefore hidden until somebody lists it here, or else fails to compile. Labels
-//! are shown, because discovery needs them. The errors of tasks and containers are not, because
-//! they quote commands, mount options and probes' output.
+//! added later is therefore either hidden until it is listed here, or causes a compile error.
+//! Labels are shown, because service discovery needs them. Task and container errors are hidden,
+//! because they can include commands, mount options and probe output.
 
 use crate::caller::Caller;
 use shoal_engine::info::{Health, VolumeInfo};
@@ -44,7 +44,8 @@ impl<T: Redact + Clone> Redact for Arc<T> {
     }
 }
 
-/// A frame of the managers for a reader. `None` for the kinds that no route of readers asks for.
+/// Redacts a response frame from the managers for a read-only caller. Returns `None` for frame
+/// kinds that no read-only route requests.
 pub(crate) fn frame(frame: ControlResponse) -> Option<ControlResponse> {
     use ControlResponse as Frame;
     Some(match frame {
@@ -162,8 +163,8 @@ impl Redact for Event {
     }
 }
 
-/// The journals of 0.1.0 have the program of an exec in its action. So of an action that is not
-/// known, only the first word stays.
+/// In journals written by 0.1.0, an exec event's action includes the exec's program. So only the
+/// first word of an unknown action is kept.
 fn visible_action(action: &str) -> &str {
     if ["health_status: healthy", "health_status: unhealthy"].contains(&action) {
         return action;
@@ -171,8 +172,9 @@ fn visible_action(action: &str) -> &str {
     action.split([':', ' ']).next().unwrap_or_default()
 }
 
-/// Makes a reader's filters for hidden texts match nothing. A node filters before it takes the
-/// newest events, so the events that are missing would otherwise confirm a guess.
+/// Rewrites a read-only caller's filters on hidden text so that they match nothing. A node applies
+/// filters before it selects the newest events, so otherwise the caller could confirm a guess at
+/// the hidden text from which events are missing.
 pub(crate) fn event_filters(filters: &mut BTreeMap<String, Vec<String>>) {
     for (key, values) in filters {
         let is_hidden = |value: &str| match key.as_str() {

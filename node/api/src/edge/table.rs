@@ -1,7 +1,7 @@
 //! The rows of the route table, and the router that enforces their permissions.
 //!
-//! A handler can be reached only through a [`Route`], and every constructor of one takes
-//! its [`Needs`]: a permission, and who may use it.
+//! A handler can be reached only through a [`Route`]. Every `Route` constructor requires the
+//! route's [`Needs`]: a permission, and who may use the route.
 
 use super::way_out;
 use crate::asked::Asked;
@@ -41,12 +41,12 @@ pub(crate) struct Route {
 }
 
 impl Route {
-    /// Marks a route whose answer can hold a token, a key, or anything about a mounted secret. A
-    /// caller with a limit is refused it.
+    /// Marks a route whose response can contain a token, a key, or any information about a mounted
+    /// secret. The route is refused to a caller that has limited its own rights.
     ///
-    /// The routes by which an admin makes an invitation, an access token or a receiver of alerts
-    /// are not marked. The dashboard needs them, and each answers only with what that request has
-    /// made.
+    /// The routes with which an admin creates an invitation, an access token or an alert receiver
+    /// are not marked. The dashboard needs them, and each returns only what that same request has
+    /// created.
     pub(crate) fn secret(self) -> Self {
         Self { is_secret: true, ..self }
     }

@@ -1,6 +1,6 @@
-//! The node's side of `svc exec`, `svc run`, `svc cp` and `svc port-forward`: lets a manager into
-//! one task, and nowhere else. A build for this node's platform comes the same way, and reaches
-//! only the builder.
+//! The node's side of `svc exec`, `svc run`, `svc cp` and `svc port-forward`: a tunnel that gives a
+//! manager access to one task, and nothing else. A build for this node's platform uses the same
+//! kind of tunnel, which then reaches only the builder.
 
 use super::listener::Client;
 use crate::caller::{Caller, Confinement, Permission};
@@ -19,7 +19,8 @@ use std::time::Duration;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::{Semaphore, mpsc};
 
-/// Tunnels at a time. That leaves half of a manager's streams to logs and images.
+/// The maximum number of concurrent tunnels. This leaves half of a manager's streams for logs and
+/// images.
 const TUNNELS_MAX: usize = 128;
 const AUTHOR_CHARS_MAX: usize = 256;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
@@ -40,8 +41,8 @@ enum FarEnd {
     Port(PortEnd),
 }
 
-/// A tunnel's TCP connection to a task's port. It is reset unless the tunnel has ended cleanly, so
-/// that the task's program does not take truncated data for complete.
+/// A tunnel's TCP connection to a task's port. The connection is reset unless the tunnel has ended
+/// cleanly, so that the task's program does not mistake truncated data for complete data.
 struct PortEnd {
     stream: TcpStream,
     is_whole: bool,
@@ -168,9 +169,9 @@ impl TunnelClients {
     }
 }
 
-/// Whether the caller's connection is a tunnel that ends after one request. The manager reads only
-/// the start of the node's first answer, and must see each refusal for its audit log. Only root
-/// opens other tunnels.
+/// Whether the caller's connection is a tunnel that closes after one request. This restriction
+/// exists because the manager must record each refusal in its audit log, but reads only the start
+/// of the node's first response. Only root can open tunnels without it.
 pub(crate) fn is_for_one_request(caller: &Caller) -> bool {
     caller.purpose.is_some() || matches!(caller.confinement, Some(Confinement::Builds(Some(_))))
 }
@@ -185,8 +186,8 @@ pub(crate) fn require_one_answer(caller: &Caller, headers: &HeaderMap) -> ApiRes
     Ok(())
 }
 
-/// Refuses a request that does not serve the purpose of its tunnel, so that the manager's audit
-/// record is true.
+/// Refuses a request that does not match the purpose of its tunnel, so that the manager's audit
+/// record is accurate.
 pub(crate) fn require_purpose(
     purpose: Option<Purpose>,
     method: &Method,
@@ -224,7 +225,7 @@ pub(crate) async fn confine(
     }
 }
 
-/// Admits a build, its session, its kept context, and a look at its result.
+/// Allows only the routes for a build, its session, its cached context, and inspecting its result.
 fn confine_to_builds(method: &Method, path: &str) -> ApiResult<()> {
     match path.split('/').collect::<Vec<_>>()[..] {
         ["", "build" | "session"] | ["", "shoal", "v1", "build", "contexts", _] => Ok(()),
@@ -255,8 +256,8 @@ async fn confine_to_task(engine: &EngineHandle, task_id: TaskId, path: &str) -> 
     require_owner(engine, task_id, container_id).await
 }
 
-/// As [`confine_to_task`], but what belongs to another task does not exist, and neither does an
-/// admin's privileged exec.
+/// Like [`confine_to_task`], but reports anything that belongs to another task as not found. An
+/// admin's privileged exec is also reported as not found.
 async fn confine_unprivileged(engine: &EngineHandle, task_id: TaskId, path: &str) -> ApiResult<()> {
     let missing = || ApiError::not_found(format!("task {task_id} has no such container or exec"));
     match confine_to_task(engine, task_id, path).await {

@@ -1,9 +1,9 @@
-//! Words the refusal of a caller whose role is too low for a route. Nothing here decides whether a
-//! request is refused.
+//! Builds the error message for a caller whose role is too low for a route. Nothing here decides
+//! whether a request is refused.
 //!
-//! The route table knows only that a role is lacking in every stack. The suggested fix is more
-//! specific: another command, or a grant for the stack that the request is about. It never tells a
-//! hidden object from an unknown one.
+//! The route table knows only that the caller lacks the role in every stack. This module adds a
+//! more specific suggestion: another command, or a grant for the stack that the request concerns.
+//! The message never reveals whether an object is hidden or does not exist.
 
 use crate::asked::Asked;
 use crate::caller::Audience;
@@ -15,7 +15,7 @@ use http::{Method, StatusCode};
 use shoal_model::access::{Access, Role, StackPattern};
 use shoal_wire::v1::PREFIX;
 
-/// The better words for the refusal, if there are any.
+/// Returns a more helpful message for the refusal, if there is one.
 pub(super) async fn refusal(
     api: &Api,
     audience: Audience,
@@ -41,7 +41,8 @@ pub(super) async fn refusal(
     Some(ApiError::new(StatusCode::FORBIDDEN, message))
 }
 
-/// The commands that do for the caller's stacks what a route of the engine does for one machine.
+/// Suggests the stack-level commands that the caller can use instead of this machine-level engine
+/// route.
 fn other_commands(access: &Access, method: &Method, path: &str) -> Option<String> {
     use Role::{Deployer, Viewer};
     let segments: Vec<_> = path.split('/').skip(1).collect();
@@ -71,8 +72,8 @@ fn other_commands(access: &Access, method: &Method, path: &str) -> Option<String
     (!usable.is_empty()).then(|| usable.join(" or "))
 }
 
-/// The stack that the request names itself, or that of the object which it names, if the caller
-/// sees that.
+/// Returns the stack that the request specifies. Otherwise returns the stack of the object that the
+/// request refers to, if the caller may see that stack.
 async fn named_stack(api: &Api, head: &mut Parts, asked: Asked) -> Option<String> {
     let segments = RawPathParams::from_request_parts(head, &()).await.ok();
     let name = segments.and_then(|segments| Some(segments.iter().next()?.1.to_owned()));

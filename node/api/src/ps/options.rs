@@ -5,7 +5,7 @@ use super::columns::{Column, UnknownColumn};
 /// Longest command line. It bounds the number of columns.
 const ARGS_BYTES_MAX: usize = 1024;
 
-/// The formats that options stand for. The first whose option is given is used.
+/// The column formats that options imply. The first entry whose option is given is used.
 const FORMATS: [(&str, &str); 3] = [
     ("u", "user,pid,%cpu,%mem,vsz,rss,tname,stat,start_time,bsdtime,args"),
     ("-f", "user=UID,pid,ppid,c,stime,tname,time,cmd"),
@@ -28,7 +28,8 @@ pub(crate) struct Options {
     pub(super) tree: bool,
     /// The columns with their titles.
     pub(super) columns: Vec<(Column, String)>,
-    /// A process is shown if any of these columns has its value, or if there are none.
+    /// The selection criteria, as columns with required values. A process is shown if it matches
+    /// any of them, or if the list is empty.
     pub(super) selection: Vec<(Column, String)>,
     /// `true`: descending.
     pub(super) order: Vec<(Column, bool)>,
@@ -75,7 +76,7 @@ impl Options {
         self.columns.iter().map(|(_, title)| title.clone()).collect()
     }
 
-    /// Takes the options that have a value, and returns the others.
+    /// Consumes the options that take a value, and returns the remaining options.
     fn read(&mut self, args: &str) -> Result<Vec<String>, OptionsError> {
         let is_switch = |name: &str| SWITCHES.split(' ').any(|known| known == name);
         let mut words = args.split_whitespace();

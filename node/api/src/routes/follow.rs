@@ -1,8 +1,9 @@
-//! Following the logs of a service or task: also of the tasks that come later, until there is
-//! nothing to come.
+//! Follows the logs of a service or task, including tasks that start later, until no more output
+//! can come.
 //!
-//! Every node that has a task of the service has one open call, which receives new tasks. If the
-//! managers are unavailable, the lines already streaming are not affected.
+//! One call is kept open to each node that has a task of the service, and new tasks are added to
+//! that call. If the managers are unavailable, the logs that are already streaming are not
+//! affected.
 
 use super::log_lines::{Subject, TaskLine};
 use crate::cluster;
@@ -22,7 +23,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-/// Shortest time between two looks at the tasks.
+/// The minimum interval between two listings of the tasks.
 const LOOK_SPACING: Duration = Duration::from_millis(100);
 /// Time until a node or the managers are asked again after they gave no answer.
 const RETRY_PERIOD: Duration = Duration::from_secs(1);
@@ -33,7 +34,8 @@ const FURTHER_WAITING_MAX: usize = 16;
 
 type Watch = BoxStream<'static, Result<WatchEvent, RpcError>>;
 
-/// A line, or, once, the end of a node's call with the error that broke it.
+/// A log line, or the end of a node's call. The end is reported once, with the error that broke the
+/// call.
 enum Report {
     Line(LogLine),
     End(Option<RpcError>),
@@ -41,9 +43,9 @@ enum Report {
 
 /// The managers' answer.
 struct Look {
-    /// `None`: there is nothing to come.
+    /// The tasks that were found. `None` if no more output can come.
     found: ApiResult<Option<Vec<Task>>>,
-    /// A new watch, if one was wanted and came about.
+    /// A new watch, if one was requested and could be opened.
     watch: Option<Watch>,
 }
 
@@ -67,8 +69,8 @@ struct Follower {
     tasks: BTreeMap<TaskId, Followed>,
     /// For each call, the channel that sends it new tasks.
     calls: BTreeMap<NodeId, mpsc::Sender<Vec<TaskId>>>,
-    /// Nodes whose last call broke: that was reported, and is not reported again until a line
-    /// comes.
+    /// The nodes whose last call failed. The failure was reported, and is not reported again until
+    /// the node has sent another line.
     broken: BTreeSet<NodeId>,
     reports: SelectAll<BoxStream<'static, (NodeId, Report)>>,
     watch: Option<Watch>,
@@ -100,7 +102,7 @@ pub(super) fn lines(
         reports: SelectAll::new(),
         watch: None,
         looking: None,
-        // The first look also begins to watch.
+        // List the tasks immediately. The first listing also opens the watch.
         look_at: Instant::now(),
         over: false,
     };
@@ -239,7 +241,7 @@ impl Follower {
         }
         for (node_id, ids) in untold {
             let is_sent = match self.calls.get(&node_id) {
-                // A queue that is full is tried again with the next look.
+                // If the queue is full, sending is retried after the next task listing.
                 Some(call) => call.try_send(ids.clone()).is_ok(),
                 None => {
                     self.open_call(node_id, ids.clone());
@@ -310,7 +312,7 @@ impl Follower {
         TaskLine { node_id, service_id: self.service_id, slot, task_id, line }
     }
 
-    /// The node has lost its call: its tasks are resent after a delay.
+    /// Handles a failed call to a node: its tasks are resent after a delay.
     fn ask_again(&mut self, node_id: NodeId) {
         for task in self.tasks.values_mut() {
             if task.node_id == node_id {

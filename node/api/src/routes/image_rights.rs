@@ -1,7 +1,8 @@
 //! Which images a caller who is not an admin may build and see. See
 //! docs/reference/deployer-images.md.
 //!
-//! Builds and images never pass through the leader, so their routes ask here.
+//! Builds and images never pass through the leader, so their routes check permissions with this
+//! module.
 
 use crate::caller::Confinement;
 use crate::cluster::ask;
@@ -25,7 +26,7 @@ const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// `HOLDINGS_MAX` images to its cluster, and other users' images must fit too.
 const IMAGES_MAX: usize = shoal_model::messages::images::HOLDINGS_MAX / 4;
 
-/// Whether the caller is kept to the images of its stacks.
+/// Whether the caller is restricted to the images of its stacks.
 pub(super) fn is_confined(api: &Api) -> bool {
     !api.caller.is_admin() || tunnel_scope(api).is_some()
 }
@@ -46,8 +47,8 @@ pub(super) fn deploys(api: &Api, stack: Option<&str>) -> bool {
     }
 }
 
-/// The stack that a build is for: the one that the caller has `named`, or else that of the image's
-/// first name. Only an admin builds for none, or for one that is locked.
+/// Returns the stack that a build is for: the stack that the caller has `named`, or else the stack
+/// of the image's first name. Only an admin may build without a stack, or for a locked stack.
 pub(super) async fn build_stack(
     api: &Api,
     named: Option<&str>,
@@ -79,8 +80,8 @@ pub(super) async fn build_stack(
     }
 }
 
-/// Refuses a further image with so many `names` to a confined caller whose stacks have their share
-/// on this node. An image counts once for each of its names.
+/// Refuses a new image with this many `names` if a confined caller's stacks have reached their
+/// image quota on this node. An image counts once for each of its names.
 pub(super) fn require_space(api: &Api, names: usize) -> ApiResult<()> {
     if !is_confined(api) {
         return Ok(());
@@ -103,7 +104,7 @@ pub(super) fn require_space(api: &Api, names: usize) -> ApiResult<()> {
 /// enough: a deployer controls how long its build takes, and so when the tags move to the new
 /// image. The watch ends with the build.
 pub(super) fn cancel_if_locked(api: &Api, stack: &str, build: &CancellationToken) {
-    // The manager at the other end of a tunnel does the watching.
+    // For a build through a tunnel, the manager at the other end checks for the lock.
     if api.caller.is_admin() || tunnel_scope(api).is_some() {
         return;
     }
@@ -130,7 +131,8 @@ pub(super) async fn build_scope(api: &Api, stack: String) -> ApiResult<BuildScop
     Ok(BuildScope { allowed: allowed_patterns(api, Some(&stack)).await?, stack })
 }
 
-/// Without a `stack`, the patterns for all stacks that the caller sees.
+/// Returns the allowed image patterns of `stack`. Without a `stack`, returns those of all stacks
+/// that the caller may see.
 async fn allowed_patterns(api: &Api, stack: Option<&str>) -> ApiResult<Vec<String>> {
     let mut allowances = ask(api, ListAllowances).await?;
     allowances.retain(|allowance| stack.is_none_or(|stack| allowance.stacks.matches(stack)));
@@ -148,8 +150,9 @@ pub(super) async fn is_allowed(api: &Api, name: &Reference) -> ApiResult<bool> {
     Ok(patterns.iter().any(|pattern| stack_images::matches(pattern, name)))
 }
 
-/// How far the daemon goes to check the caller's credentials for `registry`. A private one must
-/// have an allowed image.
+/// Returns which registries the daemon may contact to check the caller's credentials for
+/// `registry`. A confined caller can reach a private registry only if one of its allowed image
+/// patterns is in that registry.
 pub(super) async fn login_reach(api: &Api, registry: &str) -> ApiResult<Reach> {
     let is_in_registry = |pattern: &String| {
         let example = Reference::parse_name(&pattern.replace('*', "x"));
@@ -161,7 +164,8 @@ pub(super) async fn login_reach(api: &Api, registry: &str) -> ApiResult<Reach> {
     Ok(Reach::Public)
 }
 
-/// The image of this node with a name or an id. One that the caller may not see does not exist.
+/// Finds a local image by name or id. An image that the caller may not see is reported as not
+/// found.
 pub(super) async fn find(api: &Api, name: &str) -> ApiResult<Image> {
     let found = api.engine_unchecked().image_inspect(name);
     if !is_confined(api) {
@@ -182,8 +186,8 @@ pub(super) async fn find(api: &Api, name: &str) -> ApiResult<Image> {
     found.ok().filter(is_visible).ok_or_else(missing)
 }
 
-/// The key of a build's session. A confined caller has keys of its own, so it reaches the files and
-/// the secrets of nobody else.
+/// Returns the key of a build's session. Each confined caller has a separate key space, so it can't
+/// reach another user's files or secrets.
 pub(super) fn session_key(api: &Api, id: &str) -> String {
     if id.is_empty() || !is_confined(api) {
         return id.to_owned();

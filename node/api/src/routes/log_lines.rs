@@ -40,8 +40,8 @@ pub(super) struct LineFormat {
     pub(super) tty: bool,
     pub(super) timestamps: bool,
     pub(super) details: bool,
-    /// Whether the details include the line's own attributes. The log option `env` copies variables
-    /// there.
+    /// Whether the details include the line's own attributes, into which the log option `env`
+    /// copies environment variables.
     pub(super) own_attributes: bool,
 }
 

@@ -24,8 +24,8 @@ use std::sync::Arc;
 /// options.
 const BUILDKIT_VERSION: &str = "v0.32.2";
 
-/// Answers a call of `moby.buildkit.v1.Control`. `DiskUsage` and `Prune` are the API's, which
-/// shares them with `POST /build/prune`.
+/// Handles a call to `moby.buildkit.v1.Control`. `DiskUsage` and `Prune` are implemented in the API
+/// instead, which shares their code with `POST /build/prune`.
 pub fn answer<'a>(
     service: &'a Service,
     method: &'a str,
@@ -60,7 +60,7 @@ pub fn answer<'a>(
     })
 }
 
-/// A session whose connection is this call.
+/// Hosts a session that uses this call's stream as its connection.
 async fn session(service: &Service, call: Call) -> Result<()> {
     let (near, far) = tokio::io::duplex(2 * CHUNK_BYTES);
     let id = header(&call.headers, SESSION_HEADER);

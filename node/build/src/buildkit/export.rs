@@ -23,7 +23,8 @@ pub(crate) struct Export {
     push: bool,
     codec: Codec,
     form: Form,
-    /// Whether each platform gets a directory; `None`: if there are several.
+    /// Whether each platform gets its own directory. With `None`, it does only if there are several
+    /// platforms.
     splits: Option<bool>,
 }
 
@@ -70,7 +71,8 @@ impl Export {
                 ("push", "true" | "1" | "") if kind == Kind::Image => export.push = true,
                 ("compression", "gzip") if kind == Kind::Image => {}
                 ("compression", "zstd") if kind == Kind::Image => export.codec = Codec::Zstd,
-                // bollard's way to say that the daemon keeps the image.
+                // The bollard client library sends this to mean that the daemon should keep the
+                // image.
                 ("type", "docker") if kind == Kind::Image => {}
                 ("tar", "false") if kind == Kind::ImageArchive => export.kind = Kind::Layout,
                 ("oci-mediatypes", "false") => export.form.has_docker_types = true,

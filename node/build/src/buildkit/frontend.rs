@@ -10,9 +10,10 @@ use shoal_image::LAYOUT_SCHEME;
 use shoal_model::spec::{Platform, Ulimit};
 use std::collections::BTreeMap;
 
-/// BuildKit's own options that this builder has nothing for.
+/// BuildKit-specific options that this builder does not support.
 const REFUSED: [&str; 3] = ["contextsubdir", "contextkey", "hostname"];
-/// buildx sends this unless its user says otherwise. A value set by the user starts with `type=`.
+/// The provenance setting that buildx sends unless the user specifies one. A value set by the user
+/// starts with `type=`.
 const UNASKED_PROVENANCE: &str = "mode=min,inline-only=true";
 
 /// The contexts that come as definitions, by their names.

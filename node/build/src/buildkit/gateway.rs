@@ -1,5 +1,5 @@
-//! The service `LLBBridge`. buildx opens a job with `Control.Solve`, builds here, and returns the
-//! result to that job.
+//! The `LLBBridge` service. buildx opens a job with `Control.Solve`, runs the build through this
+//! service, and returns the result to that job.
 
 use super::frontend::{self, Inputs};
 use super::job::{Attributes, Job, Solved};
@@ -24,7 +24,7 @@ use std::io::{self, Read as _, Seek as _};
 use std::path::Path;
 use std::sync::Arc;
 
-/// A file that a client reads has to fit into one message.
+/// The maximum size of a file that a client may read. The file has to fit into one message.
 const FILE_BYTES_MAX: u64 = 15 << 20;
 const GATEWAY_ABILITIES: &str = "solve.base solve.inlinereturn readfile statfile return returnmap importcaches \
     proto.refarray reference.output frontend.inputs frontend.caps gateway.solve.metadata gateway.solve.evaluate \

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use tokio::sync::{SetOnce, watch};
 use tokio_util::sync::CancellationToken;
 
-/// A build never waits for its watchers. A watcher that lags by more than this misses the oldest
-/// updates.
+/// The maximum size of a job's buffered updates. A build never waits for its watchers, so a watcher
+/// that lags by more than this misses the oldest updates.
 const UPDATES_BYTES_MAX: usize = 16 << 20;
 const RESULTS_MAX: usize = 64;
 
@@ -57,8 +57,8 @@ pub struct Job {
     pub(crate) created: Timestamp,
     pub request: BuildRequest,
     pub cancel: CancellationToken,
-    /// The end of a build that its client drives through the gateway: an error, or the id of its
-    /// result if it has one.
+    /// The outcome of a build that its client drives through the gateway: an error, or the id of
+    /// its result if it has one.
     pub(crate) returned: SetOnce<Result<Option<String>>>,
     state: watch::Sender<State>,
 }

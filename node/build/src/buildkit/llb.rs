@@ -1,5 +1,5 @@
-//! The few LLB definitions that buildx sends: a result of ours, a repository, a download, or a
-//! directory of a repository.
+//! The few LLB definitions that buildx sends: a result of this builder, a git repository, a
+//! download, or a directory of a repository.
 
 use shoal_buildkit::grpc::{Result, Status};
 use shoal_buildkit::proto::pb::{self, Op, SourceOp, file_action, op};
@@ -22,10 +22,10 @@ pub(crate) enum Definition {
 }
 
 impl Definition {
-    /// Reads a definition. Its last operation only points at the real one.
+    /// Parses a definition. Its last operation is only a pointer to the actual final operation.
     pub(crate) fn parse(definition: pb::Definition) -> Result<Self> {
-        // Operations are decoded one at a time, so that the bound on the fields of a message also
-        // bounds memory here.
+        // Operations are decoded one at a time, so that the limit on a message's number of fields
+        // also limits memory use here.
         let mut operations =
             definition.def.into_iter().map(|bytes| decode::<Op>(bytes.into()).map(|it| it.op));
         operations.next_back();
@@ -61,7 +61,8 @@ impl Definition {
         operations.try_fold(start, |so_far, operation| so_far.copied(operation?))
     }
 
-    /// The meaning after one more operation, which must be a copy into an empty root.
+    /// Returns the definition that results from applying one more operation, which must be a copy
+    /// into an empty root.
     fn copied(self, operation: Option<op::Op>) -> Result<Self> {
         let Some(op::Op::File(file)) = operation else { return Err(refusal()) };
         let directory = match file.actions.as_slice() {

@@ -95,7 +95,7 @@ impl Vertex {
         self.job.emit(&StatusResponse { statuses: vec![status], ..StatusResponse::default() });
     }
 
-    /// News of a pull or a push.
+    /// Reports the progress of a pull or a push.
     pub(crate) fn transfer(&self, event: &shoal_image::Progress) {
         use LayerState::{AlreadyExists, Complete, InRegistry, Mounted, Pushed};
         if let shoal_image::Progress::Layer { id, state } = event {
@@ -133,8 +133,8 @@ pub struct Display {
     job: Arc<Job>,
     file_name: String,
     text: String,
-    /// By step: the line, and the start of the name. Instructions that only change settings are not
-    /// shown.
+    /// For each step, its Dockerfile line and the prefix of its displayed name. Instructions that
+    /// only change settings are not shown.
     labels: BTreeMap<usize, (usize, String)>,
     open: BTreeMap<usize, Vertex>,
     /// The platform's name with a separating space, or nothing if the build has only one platform.
@@ -214,7 +214,7 @@ impl Display {
         vertex.finish(None);
     }
 
-    /// Closes the open steps, and gives the error its place in the Dockerfile.
+    /// Closes the open steps, and adds the Dockerfile location to the error.
     pub(crate) fn fail(&mut self, err: &BuildError) -> Status {
         let (line, cause) = match err {
             BuildError::At { line, err, .. } => (Some(*line), &**err),
@@ -224,7 +224,8 @@ impl Display {
         let is_clipped = self.open.values().any(|vertex| vertex.output_bytes > OUTPUT_BYTES_MAX);
         let reason = match cause {
             BuildError::Cancelled => Status::cancelled().message,
-            // The client repeats the end of the output itself.
+            // The client prints the end of the output itself, so the output is included here only
+            // if it was clipped.
             BuildError::Command { command, code, output } => format!(
                 "process {command:?} did not complete successfully: exit code: {code}{}",
                 if is_clipped { output } else { "" }

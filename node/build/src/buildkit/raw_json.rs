@@ -9,7 +9,8 @@ use shoal_buildkit::decode;
 use shoal_buildkit::proto::Timestamp;
 use shoal_buildkit::proto::control::StatusResponse;
 
-/// The name of the one list that an update of this daemon has, and its one item.
+/// One update in raw JSON form. This daemon's updates always contain a single list with a single
+/// item, and the variant is the list's name.
 #[derive(Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Update {

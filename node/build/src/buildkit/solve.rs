@@ -114,7 +114,8 @@ pub(crate) async fn check(
     ])
 }
 
-/// Ends only after its containers have, so the future must not be dropped.
+/// Runs the build. The future completes only after the build's containers have ended, so it must
+/// not be dropped.
 pub async fn build(
     service: &Service,
     job: &Job,

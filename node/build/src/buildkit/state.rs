@@ -39,7 +39,8 @@ impl Service {
         }
     }
 
-    /// Keeps a session until its connection ends. On that connection the daemon is the caller.
+    /// Hosts a session until its connection ends. On that connection the roles are reversed: the
+    /// daemon makes the calls, and the client serves them.
     pub async fn host_session(
         &self,
         id: &str,

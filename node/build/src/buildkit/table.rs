@@ -1,4 +1,5 @@
-//! Things that one request makes and another one uses. The second request may arrive first.
+//! A table of entries that one request creates and another request uses. The request that uses an
+//! entry may arrive first.
 
 use shoal_buildkit::grpc::{Result, Status, code};
 use std::collections::BTreeMap;

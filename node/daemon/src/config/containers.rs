@@ -75,8 +75,8 @@ fn shm_size(options: &mut DaemonOptions, text: &str) -> Outcome {
     Ok(())
 }
 
-/// Reads the CDI directories. An empty list becomes one empty name, so that it is not mistaken for
-/// the default.
+/// Parses the list of CDI directories. An empty list becomes a single empty string, so that it is
+/// not mistaken for an unset option.
 fn cdi_dirs(value: &Value) -> Result<Vec<String>, ValueError> {
     list(value).map(|dirs| if dirs.is_empty() { vec![String::new()] } else { dirs })
 }

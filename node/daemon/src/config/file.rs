@@ -1,4 +1,5 @@
-//! Reads `daemon.json` into keys with their values and lines. It knows nothing of their meaning.
+//! Parses `daemon.json` into keys with their values and line numbers. This module does not
+//! interpret the settings.
 
 use serde_json::{Map, Value};
 
@@ -31,7 +32,7 @@ pub(super) fn entries(text: &str) -> Result<Vec<Entry>, serde_json::Error> {
     Ok(all)
 }
 
-/// The line of the last `key` that is `depth` objects deep in valid JSON.
+/// Returns the line number of the last `key` at nesting level `depth`. `text` must be valid JSON.
 fn line_of(text: &str, key: &str, depth: usize) -> usize {
     let mut level = 0;
     let mut line = 1;

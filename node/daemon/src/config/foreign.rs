@@ -1,8 +1,8 @@
 //! Docker's settings for parts that Shoal does not have.
 //!
-//! One is refused if going without it would take away a protection or change what runs. One that
-//! changes where data or processes end up, or how much disk is used, causes a warning. The others
-//! are logged.
+//! Such a setting is refused if ignoring it would remove a protection or change what runs. It
+//! causes a warning if it changes where data or processes are placed, or how much disk space is
+//! used. All other such settings are only logged.
 
 use super::setting::{Setting, many, map, one, switch};
 

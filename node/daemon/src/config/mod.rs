@@ -48,7 +48,7 @@ pub(crate) enum ConfigError {
     Combination { key: &'static str, reason: String },
 }
 
-/// Why the entries of `daemon.json` can't be taken.
+/// Why the entries of `daemon.json` were rejected.
 #[derive(Debug, thiserror::Error)]
 enum EntryError {
     #[error("line {line}: {}", unknown(.key))]
@@ -63,7 +63,7 @@ enum EntryError {
     AlsoFlags { lines: String, conflicts: String },
 }
 
-/// A value that its setting has refused.
+/// A value that is invalid for its setting.
 #[derive(Debug, thiserror::Error)]
 #[error("\"{shown}\": {why}")]
 struct RefusedValue {
@@ -147,7 +147,7 @@ impl Config {
     }
 
     fn take(&mut self, setting: &Setting, values: Vec<String>) -> Result<(), RefusedValue> {
-        // An empty single value asks for the default.
+        // For a single-valued setting, an empty value selects the default.
         for value in values.iter().filter(|value| !value.is_empty() || setting.shape == Shape::Many)
         {
             let outcome = match setting.effect {
@@ -163,8 +163,7 @@ impl Config {
         Ok(())
     }
 
-    /// The given values that are accepted, although the daemon behaves differently from what they
-    /// ask for.
+    /// Returns the configured values that the daemon accepts but does not honour.
     fn not_honoured(&self) -> impl Iterator<Item = (&'static Setting, &str)> {
         settings().flat_map(|setting| {
             let values = self.given.get(setting.key).into_iter().flatten().map(String::as_str);
@@ -204,7 +203,8 @@ impl Config {
         }
     }
 
-    /// The keys that differ from those at the start, and that a reload does not apply.
+    /// Returns the keys whose values have changed since the daemon started, and that a reload does
+    /// not apply.
     pub(crate) fn awaiting_restart(&self, first: &Self) -> Vec<&'static str> {
         let fixed = settings().filter(|setting| setting.has_effect() && !setting.reloads);
         let keys = fixed.map(|setting| setting.key);

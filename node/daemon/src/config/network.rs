@@ -1,4 +1,4 @@
-//! The settings of local networks. The engine checks them against each other.
+//! The settings of local networks. The engine checks that they are consistent with each other.
 
 use super::setting::{
     Outcome, Setting, ValueError, many, map, one, pair, parse, push, set, some, switch, word,

@@ -1,5 +1,5 @@
-//! One row of the table of settings. Flags and the file give it the same thing: values as they are
-//! typed after a flag.
+//! One row of the settings table. Flags and `daemon.json` supply values in the same form: as
+//! strings, as they would be typed after a flag.
 
 use crate::options::DaemonOptions;
 use serde_json::Value;
@@ -22,7 +22,7 @@ pub struct Setting {
     pub help: &'static str,
     pub(super) key: &'static str,
     pub(super) effect: Effect,
-    /// Turns the file's value into the flag's values.
+    /// Converts the JSON value from the file into the equivalent flag values.
     pub(super) spell: Spell,
     pub(super) reloads: bool,
 }
@@ -42,22 +42,22 @@ pub(super) enum Effect {
     Apply(Apply),
     /// The setting makes no difference to this daemon, and is only logged.
     None,
-    /// The daemon runs safely without the setting, but not as the user expects. Any value but these
-    /// causes a warning.
+    /// The daemon runs safely without the setting, but not as the user expects. Any value other
+    /// than those listed causes a warning.
     Warn(&'static [&'static str]),
-    /// The setting matters, but can't be honoured. Only these values, which ask for what happens
-    /// anyway, are accepted.
+    /// The setting matters, but can't be honoured. Only the listed values are accepted, because
+    /// they match what the daemon does anyway.
     Refuse(&'static [&'static str]),
 }
 
-/// Why a setting can't have a value.
+/// Why a value is invalid for a setting.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ValueError {
     #[error("expected {0}")]
     Expected(&'static str),
     #[error("expected {no} or {yes}")]
     NeitherWord { no: String, yes: String },
-    /// The parser of the value's type has refused it.
+    /// The value failed to parse as the setting's type.
     #[error("{reason}")]
     Invalid { reason: String },
     #[error("not supported: {help}")]
@@ -100,7 +100,8 @@ pub(super) const fn many(flag: &'static str, key: &'static str) -> Setting {
     Setting { key, shape: Shape::Many, spell: list, ..one(flag) }
 }
 
-/// `--flag KEY=VALUE`, and an object in the file.
+/// Creates a setting that is written `--flag KEY=VALUE` on the command line, and as an object in
+/// the file.
 pub(super) const fn map(flag: &'static str, key: &'static str) -> Setting {
     many(flag, key).spelled(entries)
 }
@@ -168,7 +169,7 @@ pub(super) fn push<T: FromStr<Err: Display>>(place: &mut Vec<T>, text: &str) -> 
     parse(text).map(|value| place.push(value))
 }
 
-/// One of two words, which stand for `false` and `true`.
+/// Parses `text` as one of two words, which stand for `false` and `true`.
 pub(super) fn either(place: &mut bool, [no, yes]: [&str; 2], text: &str) -> Outcome {
     *place = text == yes;
     if *place || text == no {
@@ -183,7 +184,7 @@ pub(super) fn pair(text: &str) -> Result<(&str, &str), ValueError> {
     split.ok_or(ValueError::Expected("KEY=VALUE"))
 }
 
-/// A JSON value as it would be typed.
+/// Formats a JSON value as it would be typed on the command line.
 pub(super) fn word(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

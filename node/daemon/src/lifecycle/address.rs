@@ -37,8 +37,9 @@ pub(crate) enum AddressError {
     Interfaces(#[source] nix::errno::Errno),
 }
 
-/// Listen and advertise addresses: the request's, else the daemon's, else that of a route, else the
-/// only one. `managers` are the addresses that the node joins through.
+/// Chooses the listen and advertise addresses. In order of preference, it uses the address in the
+/// request, the daemon's configured address, the source address of a route, and the machine's only
+/// address. `managers` are the addresses that the node joins through.
 pub(super) fn choose(
     options: &NodeOptions,
     listen: &str,
@@ -62,8 +63,8 @@ pub(super) fn choose(
     {
         return Err(AddressError::LinkLocal { ip });
     }
-    // Docker's client sends 0.0.0.0 to mean any address. A cluster on IPv4 still opens no port on
-    // IPv6, where its user may have no firewall.
+    // Docker's client sends 0.0.0.0 to mean any address. Even so, an IPv4 cluster does not listen
+    // on IPv6, because the user may have no IPv6 firewall.
     if listen.ip().is_unspecified() && (advertise.is_ipv6() || are_ipv6(managers)) {
         listen.set_ip(Ipv6Addr::UNSPECIFIED.into());
     }
@@ -86,7 +87,7 @@ pub(super) fn data_path(text: &str) -> Result<Option<IpAddr>, AddressError> {
     }
 }
 
-/// `IP[:PORT]`, where an IPv6 address may be in brackets, and must be before a port.
+/// Parses `IP[:PORT]`. Brackets around an IPv6 address are optional, unless a port follows.
 fn literal(text: &str, default_port: u16) -> Option<SocketAddr> {
     let bare = || Some(SocketAddr::new(text.parse().ok()?, default_port));
     let with_port = || format!("{text}:{default_port}").parse().ok();
@@ -116,14 +117,15 @@ pub(crate) fn parse(text: &str, default_port: u16) -> Result<SocketAddr, Address
     }
 }
 
-/// Whether an IPv6 address has a /128 prefix, as a floating IP has. The order alone does not find
-/// an interface's main address, because the kernel lists the newest first.
+/// Returns whether an IPv6 address has a /128 prefix, as a floating IP does. An interface's main
+/// address can't be found by list order alone, because the kernel lists the newest address first.
 fn is_single(interface: &InterfaceAddress) -> bool {
     let mask = interface.netmask.as_ref().and_then(|mask| mask.as_sockaddr_in6());
     mask.is_some_and(|mask| mask.ip().to_bits() == u128::MAX)
 }
 
-/// Leaves out the link-local IPv6 address that every interface has.
+/// Returns the interface's IP address, except for the link-local IPv6 address that every interface
+/// has.
 fn ip_of(interface: &InterfaceAddress) -> Option<IpAddr> {
     let address = interface.address.as_ref()?;
     let ipv6 = address.as_sockaddr_in6().map(|it| it.ip()).filter(|ip| !ip.is_unicast_link_local());
@@ -147,8 +149,8 @@ pub(crate) async fn look_up(
     Ok(found.collect())
 }
 
-/// The address of this machine on its route to managers that have only IPv6, or else on a default
-/// route.
+/// Returns this machine's source address on the route to the managers if they have only IPv6, or
+/// else on a default route.
 fn routed_address(managers: &[SocketAddr]) -> Option<IpAddr> {
     let anywhere: [IpAddr; 2] =
         [Ipv4Addr::new(192, 0, 2, 1).into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()];
@@ -191,8 +193,8 @@ fn source_towards(peer: SocketAddr) -> Option<IpAddr> {
     is_usable.then_some(ip)
 }
 
-/// The machine's one IPv4 address, or else its one IPv6 address. Those of bridges count only if
-/// there is no other: they mostly serve containers.
+/// Returns the machine's only IPv4 address, or else its only IPv6 address. Bridge addresses are
+/// considered only if there is no other address, because bridges mostly serve containers.
 fn only_address() -> Result<IpAddr, AddressError> {
     let interfaces = nix::ifaddrs::getifaddrs().map_err(AddressError::Interfaces)?;
     let found = interfaces.filter_map(|interface| {

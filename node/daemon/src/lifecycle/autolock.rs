@@ -6,10 +6,10 @@ use shoal_manager::ManagerHandle;
 use shoal_model::rpc::RpcError;
 use std::time::Duration;
 
-/// Wait before another attempt, and while this manager's store catches up.
+/// The delay before a retry, and between checks while this manager's store catches up.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Follows the store of `manager`. Never returns.
+/// Watches the store of `manager` for changes of the unlock key. Never returns.
 pub(super) async fn follow(node: &Context, manager: Option<&ManagerHandle>) {
     let Some(manager) = manager else {
         return std::future::pending().await;
@@ -39,8 +39,9 @@ pub(super) async fn follow(node: &Context, manager: Option<&ManagerHandle>) {
     }
 }
 
-/// Seals the keys with the unlock key that a majority confirms. A store that replays its log also
-/// passes through old unlock keys, which the operator has thrown away.
+/// Seals the keys with the unlock key that a quorum has confirmed. The local store is not enough:
+/// while it replays its log, it temporarily contains old unlock keys that the operator has
+/// discarded.
 pub(super) async fn settle(node: &Context, manager: &ManagerHandle) -> Result<(), RpcError> {
     let _turn = node.seal_turn.lock().await;
     let cluster = manager.confirmed_cluster().await?;

@@ -1,4 +1,5 @@
-//! Keeps the node's certificate valid, and its role the one that the managers want.
+//! Keeps the node's certificate valid, and keeps its role equal to the desired role that the
+//! managers have set.
 
 use super::context::Context;
 use super::state::Member;
@@ -17,7 +18,8 @@ use std::time::Duration;
 
 /// Longest time for one manager to answer a request for a certificate.
 const RENEW_DEADLINE: Duration = Duration::from_secs(5);
-/// Wait before a new certificate is compared with the wanted role, which may lag behind it.
+/// The delay before a new certificate's role is compared with the desired role, because the node
+/// may learn the desired role later than it gets the certificate.
 const ROLE_CHECK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The token that a node exchanges for its first certificate.
@@ -30,7 +32,7 @@ pub fn join_token(cluster: &Cluster, role: NodeRole) -> String {
     JoinToken { root_digest, secret: secret.secret.clone() }.to_string()
 }
 
-/// Requests a renewal while the certificate's role is not the wanted one.
+/// Requests a renewal while the certificate's role differs from the desired role.
 pub(super) async fn follow_wanted_role(member: Arc<Member>, renewal: RenewalHandle) {
     let mut wanted = member.agent.wanted_role();
     let mut certificates = member.ports.identity().subscribe();
@@ -38,8 +40,8 @@ pub(super) async fn follow_wanted_role(member: Arc<Member>, renewal: RenewalHand
         if wanted.borrow_and_update().is_some_and(|role| role != member.certified_role()) {
             renewal.renew_now();
         }
-        // The role is checked again after each new certificate, which may arrive after the role
-        // change that it was issued for has been reverted.
+        // The role is checked again after each new certificate, because a certificate for a role
+        // change may arrive after that change has been reverted.
         let renewed = async {
             let changed = certificates.changed().await;
             tokio::time::sleep(ROLE_CHECK_PAUSE).await;
@@ -55,7 +57,8 @@ pub(super) async fn follow_wanted_role(member: Arc<Member>, renewal: RenewalHand
     }
 }
 
-/// Reports the node's roots, and requests a renewal when the managers find them outdated.
+/// Reports the node's trusted root CAs, and requests a renewal when the managers find them
+/// outdated.
 pub(super) async fn follow_roots(member: Arc<Member>, renewal: RenewalHandle) {
     let mut certificates = member.ports.identity().subscribe();
     loop {
@@ -84,8 +87,8 @@ pub(super) async fn keep_renewed(node: Arc<Context>, member: Arc<Member>, handle
     renewal::run(context, |old| renew(&node, &member, old)).await;
 }
 
-/// A node with an expired certificate is readmitted by its key. If no manager answers, a manager
-/// issues its own.
+/// Renews the certificate. A node whose certificate has expired is readmitted based on its key. If
+/// no manager responds to such a node and it is a manager itself, it issues its own certificate.
 async fn renew(node: &Context, member: &Member, old: Identity) -> Result<Identity, RenewError> {
     let calls = member.ports.calls();
     let expired = old.is_expired(node.machine.wall_clock().now());
@@ -99,8 +102,8 @@ async fn renew(node: &Context, member: &Member, old: Identity) -> Result<Identit
         };
         match asked {
             Ok(new) => {
-                // A rotation goes on once the node reports its roots, so they must survive a
-                // restart.
+                // A CA rotation proceeds once the node reports its new roots, so the roots must be
+                // persisted to survive a restart.
                 if new.trust() != old.trust() {
                     node.files.identity.store(&new)?;
                 }
@@ -133,7 +136,7 @@ async fn renew_own(
     Ok(Identity::trusting(old.key().clone(), certificate_der, old.trust().clone())?)
 }
 
-/// Why no manager gave a new certificate.
+/// Why no manager issued a new certificate.
 #[derive(Debug, thiserror::Error)]
 enum RenewError {
     #[error("no manager is known")]

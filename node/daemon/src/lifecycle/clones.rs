@@ -1,9 +1,10 @@
 //! Keeps this machine out of the cluster while another machine has the same node identity, as after
 //! cloning a virtual machine.
 //!
-//! A clone has every key of its original, so peers can't tell the two apart. The clone itself
-//! therefore holds back: a machine that finds itself at a new address asks before it starts
-//! anything, and one that is refused, then or later, stops all that a member runs.
+//! A clone has all the keys of its original, so peers can't tell the two apart. The clone must
+//! therefore exclude itself. A machine that finds itself at a new address requests admission before
+//! it starts anything. If it is refused, then or later, it stops everything that a cluster member
+//! runs.
 
 use super::context::Context;
 use super::error::LifecycleError;
@@ -27,15 +28,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The longest time for one answer.
+/// The timeout for one response.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(3);
-/// How long a machine at a new address goes on asking if nobody answers.
+/// How long a machine at a new address keeps requesting admission if it gets no response.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The pause between two queries of a machine that does not yet know whether it is a clone.
 const UNDECIDED_PAUSE: Duration = Duration::from_millis(250);
-/// The pause between two questions of a machine that is kept out.
+/// The delay between admission requests from a machine that is kept out of the cluster.
 const KEPT_OUT_PAUSE: Duration = Duration::from_secs(1);
-/// How often a running node looks whether its machine still has its address.
+/// How often a running node checks whether its machine still has the node's address.
 const ADDRESS_PERIOD: Duration = Duration::from_secs(4);
 /// If the session with the leader lasts this long after the machine has lost its address, it must
 /// be running from the new address.
@@ -44,26 +45,29 @@ const SESSION_PROOF: Duration = Duration::from_secs(30);
 /// another customer sooner or later.
 const FORMER_ADDRESS_KEPT: Duration = Duration::from_secs(3_600);
 
-/// What has become known about this machine.
+/// The result of the clone check for this machine.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum MachineOutcome {
-    /// A leader accepts this machine as the node at a new address: the machine's own address on its
-    /// route to the given one.
+    /// A leader has accepted this machine as the node at a new address. The new address is the
+    /// machine's source address on its route to the given IP.
     Moved(IpAddr),
-    /// This machine is the leader at the given new address, and nothing shows that the node lives
-    /// elsewhere.
+    /// This machine is the leader at the given new address, and there is no sign that the node runs
+    /// on another machine.
     Unopposed(IpAddr),
-    /// The node is to have this address: the operator has said so, or the machine has it back.
+    /// The node must use this address, because the operator has specified it or the machine has
+    /// regained it.
     Placed(IpAddr),
     /// This machine has had its new address for long enough to forget the former one.
     Settled,
     Refused,
-    /// This machine was kept out, and is the node now. The leader sees it at the given address.
+    /// This machine was kept out, and has now been chosen as the node. The leader sees it at the
+    /// given address.
     Chosen(IpAddr),
 }
 
-/// Returns the machine's mark if it must stay out. If nobody answers, it may start, because the
-/// managers may need it for their quorum.
+/// Runs the clone check at startup. Returns the machine's clone mark if it must stay out of the
+/// cluster. If there is no response, the machine may start, because the managers may need it for
+/// their quorum.
 pub(super) async fn check_start(
     node: &Context,
     ports: &dyn Ports,
@@ -139,8 +143,8 @@ async fn outcome_on_address(node: &Context, member: &Member) -> MachineOutcome {
     }
 }
 
-/// Waits for the result of the clone check for a machine that has started at a new address without
-/// an answer from the cluster, or whose address changes while it runs.
+/// Waits for the result of the clone check. This applies to a machine that started at a new address
+/// without a response from the cluster, or whose address changes while it runs.
 async fn watch_address(node: &Context, member: &Member, record: &NodeRecord) -> MachineOutcome {
     // If the record's listen address is one that the machine has lost, the ports were opened on
     // another address.
@@ -173,8 +177,8 @@ async fn await_answer(node: &Context, member: &Member, record: &NodeRecord) -> M
         match (ask_anybody(node, &*member.ports, record).await, member.leader_addr()) {
             (Some(Admission::Refused), _) => return MachineOutcome::Refused,
             (Some(Admission::Granted { addr }), _) => return MachineOutcome::Moved(addr),
-            // The leader's version is too old to answer `AdmitMachine`, so the lasting session
-            // counts as its consent.
+            // The leader's version is too old to support `AdmitMachine`, so a session that has
+            // lasted this long counts as admission.
             (None, Some(leader)) if began.elapsed() > SESSION_PROOF => {
                 return MachineOutcome::Moved(leader.ip());
             }
@@ -183,16 +187,17 @@ async fn await_answer(node: &Context, member: &Member, record: &NodeRecord) -> M
     }
 }
 
-/// Waits for at least `patience`, or `SILENCE_MAX` behind a NAT, until this machine may take its
-/// new address unopposed. Returns `None` once it has its old address again, or none at all.
+/// Waits until this machine may adopt its new address unopposed. The wait lasts at least
+/// `patience`, or `SILENCE_MAX` behind a NAT. Returns `None` if the machine regains its old
+/// address, or has no address at all.
 async fn await_silence(
     node: &Context,
     record: &NodeRecord,
     patience: Duration,
 ) -> Option<MachineOutcome> {
     let began = Instant::now();
-    // An advertised NAT address may still lead to this machine. The node's own leader then answers
-    // there, so it is always given time for that.
+    // An advertised NAT address may still route to this machine. In that case the node's own leader
+    // responds at that address, so always allow time for its response.
     let patience = if record.advertises_own_address() { patience } else { SILENCE_MAX };
     loop {
         let ip = node.address_for(record.advertise.ip()).filter(|_| node.has_moved(record))?;
@@ -206,8 +211,9 @@ async fn await_silence(
     }
 }
 
-/// Watches the node's former address after a move: the original machine may still turn up there, a
-/// slow interface may bring the address back, and other nodes may still call it.
+/// Watches the node's former address after a move. The original machine may still appear at that
+/// address, a slow interface may restore the address on this machine, and other nodes may still be
+/// calling it.
 async fn watch_former_address(
     node: &Context,
     member: &Member,
@@ -238,8 +244,8 @@ async fn watch_former_address(
     }
 }
 
-/// Acts on the result of the clone check for the address of an active node. If the node has to
-/// start again for that, it is then [`State::Pending`], and its tasks run on.
+/// Applies the result of the clone check to an active node's address. If this requires restarting
+/// the node, its state becomes [`State::Pending`], and its tasks keep running.
 pub(super) async fn settle_address(
     node: &Context,
     mut record: NodeRecord,
@@ -271,7 +277,8 @@ pub(super) async fn settle_address(
     }
 }
 
-/// Takes the machine's address on its route to `peer`. A NAT's address stays as the user gave it.
+/// Updates the record with the machine's source address on its route to `peer`. An advertised NAT
+/// address stays as the user configured it.
 fn follow_machine(node: &Context, record: &mut NodeRecord, peer: IpAddr) {
     match node.address_for(peer).filter(|ip| record.may_listen_on(*ip)) {
         Some(ip) if record.advertises_own_address() && node.has_moved(record) => {
@@ -317,8 +324,9 @@ pub(super) async fn keep_out(
     Ok(())
 }
 
-/// Makes this machine the node, without a mark. It is then [`State::Pending`]. Others reach it
-/// at `addr`, unless it has the node's advertised address.
+/// Makes this machine the node, and clears its clone mark. The state becomes [`State::Pending`].
+/// Other nodes then reach the machine at `addr`, unless it already has the node's advertised
+/// address.
 pub(super) async fn let_in(
     node: &Context,
     mut record: NodeRecord,
@@ -335,7 +343,8 @@ pub(super) async fn let_in(
     Ok(())
 }
 
-/// Stops the containers of tasks, each within its grace period. Returns whether none runs any more.
+/// Stops the task containers, each within its grace period. Returns whether all of them have
+/// stopped.
 async fn stop_tasks(node: &Context) -> bool {
     let runtime = node.machine.runtime();
     let Ok(found) = runtime.found().await else { return false };
@@ -344,7 +353,7 @@ async fn stop_tasks(node: &Context) -> bool {
     join_all(stops).await.iter().all(Result::is_ok)
 }
 
-/// The first answer, from the leader or from the original.
+/// Queries both the leader and the original machine, and returns the first response.
 pub(super) async fn ask_anybody(
     node: &Context,
     ports: &dyn Ports,
@@ -358,7 +367,8 @@ pub(super) async fn ask_anybody(
     }
 }
 
-/// Looks for another machine with this key at an address of the node. That needs no leader.
+/// Checks whether another machine with this node's key responds at one of the node's addresses.
+/// This works without a leader.
 pub(super) async fn ask_original(
     node: &Context,
     ports: &dyn Ports,
@@ -372,7 +382,7 @@ pub(super) async fn ask_original(
     (boot != node.options.boot).then_some(Admission::Refused)
 }
 
-/// Asks all known managers at once. Only the leader answers.
+/// Requests admission from all known managers concurrently. Only the leader responds.
 pub(super) async fn ask_leader(
     node: &Context,
     ports: &dyn Ports,
@@ -388,8 +398,8 @@ pub(super) async fn ask_leader(
     let calls = ports.calls();
     let mut asked = Vec::new();
     for peer in &managers {
-        // A clone that has led for a while has listed its own address for this node, so the
-        // advertised address is used to reach the original.
+        // A clone that was the leader for a while has stored its own address in this node's peer
+        // entry. So the advertised address is used instead to reach the original.
         let addr = if peer.node_id == own { record.advertise } else { peer.addr };
         let expect = Expect::listed(peer);
         asked.push(

@@ -17,8 +17,8 @@ pub(super) struct Context {
     pub(super) files: NodeFiles,
     pub(super) state: SharedState,
     pub(super) directions: Arc<Directions>,
-    /// Held from asking for the unlock key until it is used, so that an older answer never follows
-    /// a newer one.
+    /// Held from the request for the unlock key until that key has been used, so that an older key
+    /// is never applied after a newer one.
     pub(super) seal_turn: Mutex<()>,
     /// Held by any task that may start or stop the manager of an active node: usually the role
     /// loop.
@@ -47,13 +47,14 @@ impl Context {
         self.state.get().ports()?.hardware_id()
     }
 
-    /// Writes into the record that this machine, at its present address, is the node.
+    /// Updates the record to say that this machine, at its current address, is the node.
     pub(super) fn claim(&self, record: &mut NodeRecord) {
         record.local_addr = self.local_address(record.advertise);
         record.hardware_id = self.hardware_id();
     }
 
-    /// Whether the machine has another address than the node had. It may then be a clone.
+    /// Returns whether the machine's address differs from the node's recorded address. If so, the
+    /// machine may be a clone.
     pub(super) fn has_moved(&self, record: &NodeRecord) -> bool {
         self.local_address(record.advertise) != record.local_addr.or(Some(record.advertise.ip()))
     }

@@ -11,8 +11,8 @@ use shoal_transport::{Peer, PeerIdentity, RpcHandler, RpcStream};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
-/// Serves the control port. Only Raft's own messages are worked on where they arrive, on the
-/// real-time thread; everything else moves to the ordinary runtime.
+/// Serves the control port. Only Raft messages are processed directly on the real-time thread that
+/// receives them. All other requests move to the ordinary runtime.
 pub(super) struct ControlHandler {
     pub(super) state: SharedState,
     pub(super) directions: Arc<Directions>,
@@ -25,12 +25,13 @@ impl ControlHandler {
         if let Ok(Some(request)) = stream.recv::<Relocation>().await {
             let answer =
                 self.directions.answer(&self.state.get(), peer.identity.as_ref(), &request);
-            // A caller that is gone needs no answer.
+            // The error is ignored, because a caller that has disconnected needs no reply.
             drop(stream.reply(&answer).await);
         }
     }
 
-    /// Lets a clone of this machine find out that it is one.
+    /// Replies with this machine's boot id if the caller has the same node key, so that the caller
+    /// can detect that it is a clone.
     async fn name_boot(&self, peer: Peer, mut stream: RpcStream) {
         let own = self.state.get().member().and_then(|member| member.ports.identity().current());
         let has_same_key = own
@@ -39,7 +40,7 @@ impl ControlHandler {
         let refusal =
             || RpcError::new(ErrorCode::NotFound, "this machine is not the caller's node");
         if stream.recv::<()>().await.is_ok() {
-            // A caller that is gone needs no answer.
+            // The error is ignored, because a caller that has disconnected needs no reply.
             drop(stream.reply(&has_same_key.then_some(self.boot).ok_or_else(refusal)).await);
         }
     }
@@ -95,9 +96,9 @@ impl RpcHandler for ControlHandler {
     }
 }
 
-/// Replies that the caller has reached the wrong place.
+/// Replies with an error saying that this node can't serve the request.
 async fn refuse(mut stream: RpcStream, why: &str) {
     let error = RpcError::new(ErrorCode::NotLeader, why);
-    // A caller that is gone needs no answer.
+    // The error is ignored, because a caller that has disconnected needs no reply.
     drop(stream.reply::<()>(&Err(error)).await);
 }

@@ -51,7 +51,7 @@ pub(super) enum LifecycleError {
 }
 
 impl LifecycleError {
-    /// The remedy for the user when this keeps a node out of its cluster.
+    /// Returns the suggested fix for when this error prevents a node from rejoining its cluster.
     pub(super) fn way_back(&self) -> &'static str {
         match self {
             Self::Files(FilesError::Damaged { .. } | FilesError::Unusable { .. }) => {
@@ -70,7 +70,7 @@ impl LifecycleError {
         !matches!(self, Self::Files(FilesError::Damaged { .. } | FilesError::Unusable { .. }))
     }
 
-    /// The kind that a caller of the API sees.
+    /// Returns the error code that an API caller sees.
     fn code(&self) -> ErrorCode {
         use shoal_transport::join::JoinError;
         match self {

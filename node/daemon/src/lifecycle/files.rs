@@ -1,9 +1,10 @@
-//! A membership's files, and the order that makes a crash safe.
+//! The files of a cluster membership, and the order in which they are written and removed for crash
+//! safety.
 //!
-//! The record (`node.json`) commits a membership. The certificate is written before the record and
-//! the Raft log, and is removed after them. A certificate without a record therefore marks
-//! leftovers, which the next start discards, unless other files show that the record was lost. A
-//! record without a certificate is always a loss.
+//! Writing the record (`node.json`) commits a membership. The certificate is written before the
+//! record and the Raft log, and is removed after them. A certificate without a record is therefore
+//! a leftover, which the next start discards, unless other files show that the record was lost. A
+//! record without a certificate always means that the certificate was lost.
 
 use super::error::LifecycleError;
 use super::keys::Keys;
@@ -36,23 +37,24 @@ impl NodeFiles {
         agent_directory(&self.root)
     }
 
-    /// The port that the node's WireGuard had last.
+    /// Returns the WireGuard port that the node last used.
     pub(super) fn last_mesh_port(&self) -> Option<u16> {
         shoal_overlay_net::mesh::last_port(&self.root.join("certs"))
     }
 
-    /// Whether a membership was committed, whatever has become of its other files.
+    /// Returns whether a membership was committed, regardless of the state of its other files.
     pub(super) fn has_record(&self) -> bool {
         matches!(NodeRecord::load(&self.root), Ok(Some(_)))
     }
 
-    /// Whether a node that is in no cluster still has a record or assignments of one.
+    /// Returns whether a node that is in no cluster still has the record or the task assignments of
+    /// a former membership.
     pub(super) fn has_leftovers(&self) -> bool {
         !matches!(NodeRecord::load(&self.root), Ok(None)) || self.agent_directory().exists()
     }
 
-    /// The key for the manager's start. While there is a log, a lost key is damage, and is not
-    /// replaced.
+    /// Returns the Raft key for starting the manager. If a log exists, a missing key is an error,
+    /// and no new key is generated.
     pub(super) fn raft_key(&self) -> Result<RaftKey, KeyError> {
         if has_member(&*self.raft_disk, &self.raft_directory()) {
             self.keys.raft()
@@ -61,7 +63,7 @@ impl NodeFiles {
         }
     }
 
-    /// Deletes the node's place in Raft and its log. No manager may be running.
+    /// Deletes the node's Raft membership and its Raft log. No manager may be running.
     pub(super) fn forget_raft(&self) -> Result<(), RecordError> {
         forget(&*self.raft_disk, &self.raft_directory())
     }
@@ -79,7 +81,8 @@ impl NodeFiles {
         Ok(self.keys.forget()?)
     }
 
-    /// Deletes the membership and the keys: the machine comes back as another node.
+    /// Deletes the membership and the keys, so that the machine gets a new node identity when it
+    /// joins again.
     pub(super) fn wipe(&self) -> Result<(), LifecycleError> {
         self.remove_membership()?;
         self.identity.remove()?;

@@ -27,19 +27,20 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Wait before a node that could not return to its cluster tries it again; it doubles with each
+/// The initial delay before a node retries rejoining its cluster. The delay doubles with each
 /// failure.
 const RETURN_RETRY_MIN: Duration = Duration::from_secs(1);
 /// The longest wait between two attempts to return to the cluster.
 const RETURN_RETRY_MAX: Duration = Duration::from_secs(30);
-/// How long after the daemon's start requests wait for the node's return, as in Docker.
+/// For this long after the daemon starts, requests wait for the node to rejoin its cluster, as in
+/// Docker.
 const RETURN_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The pause after a clone check whose result changed no state. On a full disk, the same result
 /// repeats.
 const OUTCOME_PAUSE: Duration = Duration::from_secs(1);
 
-/// What a member gives in the place of a join token.
+/// The placeholder that an existing member passes instead of a join token.
 const NO_TOKEN: &str = "none";
 
 /// A handle to a node's cluster membership. Clones control the same node.
@@ -50,7 +51,8 @@ pub struct Lifecycle {
     turn: Arc<Mutex<()>>,
     stopping: CancellationToken,
     opened_at: Instant,
-    /// Cancelled once the first attempt to return has ended, whether or not it succeeded.
+    /// Cancelled once the first attempt to rejoin the cluster has finished, whether or not it
+    /// succeeded.
     tried: CancellationToken,
 }
 
@@ -61,11 +63,13 @@ impl std::fmt::Debug for Lifecycle {
 }
 
 impl Lifecycle {
-    /// Starts nothing. A node with a certificate is pending until [`Self::resume`].
+    /// Creates the handle without starting anything. A node with a certificate is pending until
+    /// [`Self::resume`] is called.
     pub fn open(options: NodeOptions, machine: Arc<dyn Machine>) -> Self {
         let files = NodeFiles::new(&options.data_root, machine.raft_disk());
         let state = SharedState::default();
-        // `resume` reports an unreadable certificate: containers and the API need none.
+        // An unreadable certificate is not an error here, because containers and the API work
+        // without it. `resume` reports the error later.
         if !matches!(files.identity.load(), Ok(None)) || files.has_record() {
             state.set(State::Pending);
         }
@@ -113,8 +117,9 @@ impl Lifecycle {
         })
     }
 
-    /// Takes this machine out of the cluster when another one is its node, back in when it is
-    /// chosen, and to its new address. Never returns.
+    /// Acts on clone check results. It takes this machine out of the cluster when another machine
+    /// is the node, readmits it when it is chosen, and moves the node to the machine's new address.
+    /// Never returns.
     fn follow_outcomes(&self) -> BoxFuture<'static, ()> {
         let this = self.clone();
         Box::pin(async move {
@@ -148,14 +153,15 @@ impl Lifecycle {
         tokio::time::timeout_at(deadline, self.tried.cancelled()).await.unwrap_or_default();
     }
 
-    /// Founds a cluster with this node as its manager.
+    /// Creates a new cluster with this node as its manager.
     pub fn init(&self, options: InitOptions) -> BoxFuture<'static, Result<NodeId, RpcError>> {
         let node = self.node.clone();
         self.run(Box::pin(async move { transitions::init(&node, options).await }))
     }
 
-    /// Joins a cluster. A node that could not resume may join too, and keeps its identity.
-    /// Without a token, a manager takes the addresses as the new ones of its cluster's nodes.
+    /// Joins a cluster. A node that could not resume may join too, and keeps its identity. If a
+    /// manager calls this without a token, the given addresses are treated as the new addresses of
+    /// its cluster's nodes.
     pub fn join(&self, options: JoinOptions) -> BoxFuture<'static, Result<(), RpcError>> {
         let node = self.node.clone();
         let may_regroup = options.token.0 == NO_TOKEN && self.manager().is_some();
@@ -188,7 +194,7 @@ impl Lifecycle {
         self.run(Box::pin(async move { transitions::leave(&node, force).await }))
     }
 
-    /// Opens the keys of a locked manager, and returns to its cluster.
+    /// Unseals the keys of a locked manager, and rejoins its cluster.
     pub async fn unlock(&self, key: UnlockKey) -> Result<(), RpcError> {
         let this = self.clone();
         self.run(Box::pin(async move {
@@ -201,7 +207,8 @@ impl Lifecycle {
         .await
     }
 
-    /// Returns once this manager's keys are sealed as the cluster wants.
+    /// Returns once this manager's keys are sealed or unsealed according to the cluster's autolock
+    /// setting.
     pub(crate) async fn settle_keys(&self) -> Result<(), RpcError> {
         let node = self.node.clone();
         self.run(Box::pin(async move {
@@ -227,7 +234,8 @@ impl Lifecycle {
         aside(move || write_backup(&manager.newest_state()?, &key)).await
     }
 
-    /// Checks a backup. With `options`, makes this node the only manager of the cluster in it.
+    /// Validates a backup. With `options`, also restores it, and makes this node the only manager
+    /// of the restored cluster.
     pub(crate) async fn restore(
         &self,
         backup: Vec<u8>,
@@ -244,12 +252,13 @@ impl Lifecycle {
         Ok(summary)
     }
 
-    /// Ends the transition in progress and refuses later ones. [`Self::shutdown`] must follow.
+    /// Aborts the transition in progress and refuses later ones. The caller must then call
+    /// [`Self::shutdown`].
     pub(crate) fn interrupt(&self) {
         self.stopping.cancel();
     }
 
-    /// Takes this node out of the ingress nodes in service, and waits until its proxy may stop.
+    /// Takes this ingress node out of service, and waits until its proxy may stop.
     pub(crate) async fn leave_ingress(&self) {
         let state = self.state();
         if let Some(member) = state.member() {
@@ -268,8 +277,8 @@ impl Lifecycle {
         })
     }
 
-    /// Stops the node together with its containers, which `stop` ends. The managers learn which
-    /// tasks have stopped, and replace them at once. The membership stays.
+    /// Stops the node, and stops its containers by awaiting `stop`. The managers are told which
+    /// tasks have stopped, and replace them immediately. The node remains a cluster member.
     pub(crate) async fn shutdown_with_containers(&self, stop: BoxFuture<'_, ()>) {
         self.interrupt();
         let _turn = self.turn.lock().await;
@@ -280,9 +289,9 @@ impl Lifecycle {
         member::stop(&self.node).await;
     }
 
-    /// Stops the node because its machine shuts down. `stop` ends the containers, once no other
-    /// node sends them new connections. Managers that don't answer cost five seconds at most. The
-    /// membership and the availability stay.
+    /// Stops the node because its machine is shutting down. `stop` stops the containers once no
+    /// other node sends them new connections. Unresponsive managers delay this by at most five
+    /// seconds. The node's membership and availability don't change.
     pub(crate) async fn shutdown_with_machine(&self, stop: BoxFuture<'_, ()>) {
         self.interrupt();
         let _turn = self.turn.lock().await;
@@ -309,7 +318,8 @@ impl Lifecycle {
         self.node.state.manager()
     }
 
-    /// Ends once the node's state has changed after this call, for example by a promotion.
+    /// Returns a future that completes when the node's state changes after this call, for example
+    /// by a promotion.
     pub(crate) fn state_changed(&self) -> BoxFuture<'static, ()> {
         self.node.state.changed()
     }
@@ -340,7 +350,7 @@ impl Lifecycle {
     }
 }
 
-/// Runs work that walks over a whole state on a thread for blocking work.
+/// Runs work that traverses an entire cluster state on a blocking thread.
 async fn aside<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RecoveryError> + Send + 'static,
 ) -> Result<T, RpcError> {

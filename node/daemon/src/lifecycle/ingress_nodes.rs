@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout};
 const POLL_PERIOD: Duration = Duration::from_millis(250);
 /// Longest time for one manager to answer.
 const CALL_DEADLINE: Duration = Duration::from_secs(2);
-/// How long a leaving ingress node waits while no leader answers. Without a leader no traffic is
-/// moved, and this is enough for an election.
+/// How long a leaving ingress node waits while no leader responds. Traffic can't be moved without a
+/// leader, and this is long enough for an election.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The longest wait for traffic to move to other nodes. systemd ends a shutdown by force after half
 /// an hour, and the containers need part of that time to stop.
@@ -50,7 +50,7 @@ pub(super) async fn leave(member: &Member) {
     }
 }
 
-/// Asks one manager after the other.
+/// Tries the managers one at a time.
 async fn ask(member: &Member) -> Option<LeaveProgress> {
     let request = ControlRequest::from(LeaveForShutdown);
     let calls = member.ports.calls();

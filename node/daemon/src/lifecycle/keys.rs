@@ -1,9 +1,9 @@
 //! The node's key and Raft's key on disk: each in its own file, or both sealed in
 //! `certs/keys.sealed`.
 //!
-//! `node.key` decides. While it exists, both keys are in the clear. It is removed only after the
-//! sealed file is durable, and comes back only after `raft.key` has. A crash at any point therefore
-//! leaves one complete copy.
+//! The presence of `node.key` determines the state: while it exists, both keys are stored
+//! unencrypted. It is removed only after the sealed file is durable, and is written back only after
+//! `raft.key` has been. A crash at any point therefore leaves one complete copy of the keys.
 
 use parking_lot::{Mutex, MutexGuard};
 use shoal_atomic_file::{Durability, state};
@@ -44,10 +44,10 @@ pub(super) struct Keys {
 
 #[derive(Default)]
 struct Held {
-    /// Raft's key, while its file may be missing.
+    /// The in-memory copy of Raft's key, kept while its file may be missing.
     raft: Option<RaftKey>,
-    /// The last change that was completed. `None` at the start and after a failure, when files may
-    /// be left over.
+    /// The protection that the last completed change applied. It is `None` at startup and after a
+    /// failure, when leftover files may exist.
     settled: Option<Protection>,
 }
 
@@ -81,12 +81,13 @@ impl Keys {
         self.held().settled.as_ref()?.0.clone()
     }
 
-    /// The key of the log that this node has.
+    /// Returns the key of this node's existing Raft log.
     pub(super) fn raft(&self) -> Result<RaftKey, KeyError> {
         self.raft_of(&self.held())
     }
 
-    /// The key for a new log. It is made if there is none, or if its file is damaged.
+    /// Returns the key for a new Raft log. A key is generated if none exists, or if its file is
+    /// damaged.
     pub(super) fn raft_for_new_log(&self) -> Result<RaftKey, KeyError> {
         let load = || RaftKey::load_or_create(&*self.raft_disk, &self.raft_path());
         self.held().raft.clone().map_or_else(load, Ok)
@@ -133,8 +134,8 @@ impl Keys {
         Ok(())
     }
 
-    /// Writes only the node's key in the clear. Raft's key could decrypt deleted blocks and older
-    /// copies of the log.
+    /// Writes only the node's key unencrypted. Raft's key is discarded, because it could be used to
+    /// decrypt deleted disk blocks and older copies of the log.
     pub(super) fn unseal_without_raft(&self) -> Result<(), SealError> {
         self.held().raft = None;
         self.seal_with(None)
@@ -152,8 +153,8 @@ impl Keys {
         self.identity.hold_key(node)?;
         let disk = &self.raft_disk;
         let path = self.raft_path();
-        // If `node.key` came back after a power cut and `raft.key` did not, the log would seem to
-        // have no key.
+        // The directory is synced here. Otherwise a power cut could undo the removal of `node.key`
+        // but not of `raft.key`, and the log would appear to have no key.
         disk.sync_dir(&self.directory).map_err(failed("sync", &self.directory))?;
         match disk.remove(&path).and_then(|()| disk.sync_dir(&self.directory)) {
             Err(err) if err.kind() != io::ErrorKind::NotFound => Err(failed("remove", &path)(err)),

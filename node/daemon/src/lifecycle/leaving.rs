@@ -20,8 +20,8 @@ const DRAIN_MAX: Duration = Duration::from_secs(60);
 /// Longest wait for a demotion that is under way.
 const DEMOTION_MAX: Duration = Duration::from_secs(20);
 
-/// Whether this node is a manager. `node demote` answers before the node has a worker's
-/// certificate, so a demotion that is under way is awaited.
+/// Returns whether this node is a manager. `node demote` returns before the node has received a
+/// worker certificate, so this first waits for any demotion in progress.
 pub(super) async fn stays_manager(node: &Context, member: &Member) -> bool {
     let stored = node
         .state
@@ -37,8 +37,8 @@ pub(super) async fn stays_manager(node: &Context, member: &Member) -> bool {
     is_manager()
 }
 
-/// Has the managers move the node's tasks away, and notifies them when none runs here any more. If
-/// the managers can't be reached, they find out later when the node stays silent.
+/// Asks the managers to drain this node, and notifies them once no task runs here. If the managers
+/// can't be reached, they notice later, when the node stays unreachable.
 pub(super) async fn empty(node: &Context, member: &Member) {
     // A machine that may still turn out to be a clone does not request a drain, because that would
     // drain its original.
@@ -84,7 +84,7 @@ pub(super) async fn remove_tasks(node: &Context) {
     }
 }
 
-/// Asks one manager after the other. Returns false if none of them carried out the request.
+/// Sends the request to the managers one at a time. Returns false if none of them carried it out.
 async fn ask(member: &Member, request: LeaveRequest) -> bool {
     for peer in member.managers() {
         let done: Result<(), CallError> = call(

@@ -26,10 +26,10 @@ use tokio_util::task::TaskTracker;
 /// How long a planned restart of the daemon may take before its tasks are replaced.
 const PLANNED_RESTART_HOLD: Duration = Duration::from_secs(60);
 
-/// How long a shutdown of the machine waits for another manager to take the leadership.
+/// How long a machine shutdown waits for another manager to take over leadership.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
 
-/// How often a node without btrfs looks for it.
+/// How often a node without btrfs support checks for it again.
 const BTRFS_PROBE_PERIOD: Duration = Duration::from_secs(30);
 
 /// How often a node looks for the programs that backups need.
@@ -60,8 +60,8 @@ pub(super) fn open_ports(
     Ok(ports)
 }
 
-/// [`open_ports`] for a former member. If it has listened on one address, which the machine has
-/// lost, it listens on the new one.
+/// Like [`open_ports`], for a node that is resuming its membership. If the node listened on one
+/// specific address that the machine has since lost, it listens on the new address.
 pub(super) fn reopen_ports(
     node: &Context,
     listen: SocketAddr,
@@ -92,9 +92,9 @@ pub(super) async fn start(
     description.bulk_addr = Some(record.bulk_addr(bulk_port));
     let managers = node.state.known_managers();
     let mesh_port = record.data_path_port.unwrap_or(DEFAULT_DATA_PATH_PORT);
-    // Containers are kept from the daemons' ports on all nodes. This node may have bound other
-    // ports because the usual ones were taken, so the list also has those that it was configured
-    // with, which the other nodes probably use.
+    // Containers are blocked from reaching the daemon ports on all nodes. This node may have bound
+    // other ports because the usual ones were in use. The list therefore also includes the
+    // configured ports, which the other nodes probably use.
     let usual = node.options.listen.port();
     let guarded = [record.listen.port(), usual, usual.saturating_add(1)];
     let place = MeshPlace {
@@ -163,7 +163,7 @@ async fn follow_disk(node: Arc<Context>, member: Arc<Member>) {
     }
 }
 
-/// Notices when the user has installed what the node lacked for standby copies.
+/// Detects when the user has installed the btrfs support that standby copies need.
 async fn follow_btrfs(node: Arc<Context>, member: Arc<Member>) {
     loop {
         let support = node.machine.btrfs_support();
@@ -236,7 +236,8 @@ pub(super) async fn announce_restart(node: &Context) {
     }
 }
 
-/// Lets another manager lead, if this one does. It keeps its vote until it stops.
+/// Transfers leadership to another manager if this manager is the leader. This manager remains a
+/// voter until it stops.
 pub(super) async fn hand_over_leadership(node: &Context) {
     let Some(manager) = node.state.manager() else { return };
     let handed = manager.consensus().transfer_leadership(None);
@@ -261,8 +262,9 @@ pub(super) async fn stop(node: &Context) {
     };
     // The role loop has ended, so the role no longer changes.
     if let Some(manager) = node.state.manager() {
-        // `State::Starting` keeps serving Raft, because a stopping leader must still hear from its
-        // successor. Otherwise it waits for a timeout, while its tasks' lease runs out.
+        // `State::Starting` keeps serving Raft, because a stopping leader must still receive
+        // messages from its successor. Otherwise it would wait for a timeout while the lease of its
+        // tasks expires.
         node.state.set(State::Starting(ports.clone(), Role::Manager(manager.clone())));
         manager.shutdown().await;
     }

@@ -1,4 +1,4 @@
-//! The node's place in a cluster. Start reading at `state`, then `transitions`.
+//! The node's cluster membership. Start reading at `state`, then `transitions`.
 //!
 //! Sockets, containers, clocks and random numbers come from a [`crate::Machine`], so the simulation
 //! runs this code unchanged.

@@ -30,7 +30,7 @@ pub(crate) struct RecordError {
 }
 
 impl RecordError {
-    /// Whether the file's content is to blame, and not the disk.
+    /// Returns whether the error is caused by the file's content rather than by the disk.
     pub(crate) const fn is_damage(&self) -> bool {
         self.damaged
     }
@@ -54,17 +54,18 @@ pub(crate) struct NodeRecord {
     /// one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_path_addr: Option<IpAddr>,
-    /// The machine's own address when a leader last took it for the node. `None` stands for the
-    /// advertised one.
+    /// The machine's local address when a leader last accepted it as the node. `None` means the
+    /// advertised address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) local_addr: Option<IpAddr>,
-    /// Set while another machine is this node: see [`shoal_model::cluster::clones`].
+    /// Set while another machine is acting as this node. See [`shoal_model::cluster::clones`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mark: Option<BootId>,
     /// The [`crate::Ports::hardware_id`] of the machine that had `local_addr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) hardware_id: Option<String>,
-    /// Set for a while after the node has lost its address, and taken another.
+    /// The node's former address. It is set for a while after the node has lost that address and
+    /// adopted a new one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) former: Option<FormerAddress>,
     /// See [`shoal_model::NodeDescription::moved_at`].
@@ -76,7 +77,8 @@ pub(crate) struct NodeRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FormerAddress {
     pub(crate) addr: SocketAddr,
-    /// Neither other managers nor the operator have said that this machine is the node.
+    /// Whether the original machine is only presumed to be off: neither other managers nor the
+    /// operator have confirmed that this machine is the node.
     pub(crate) is_presumed_off: bool,
 }
 
@@ -103,7 +105,8 @@ impl NodeRecord {
         }
     }
 
-    /// Whether the control port may follow the machine to `ip` without the user's word.
+    /// Returns whether the control port may move to the machine's new address `ip` without the
+    /// user's consent.
     pub(crate) fn may_listen_on(&self, ip: IpAddr) -> bool {
         self.listen.ip().is_unspecified() || super::address::may_replace(self.listen.ip(), ip)
     }
@@ -113,8 +116,8 @@ impl NodeRecord {
         self.local_addr == Some(self.advertise.ip())
     }
 
-    /// The bulk port's public address. If it is the port after the control port, the same is
-    /// assumed behind a NAT.
+    /// Returns the bulk port's public address. If the bulk port directly follows the control port
+    /// locally, the same is assumed for the public ports of a NAT.
     pub(crate) fn bulk_addr(&self, bound: Option<u16>) -> SocketAddr {
         let own = bound.filter(|port| *port != self.listen.port().saturating_add(1));
         SocketAddr::new(self.advertise.ip(), own.unwrap_or(self.advertise.port().saturating_add(1)))
@@ -147,16 +150,17 @@ impl NodeRecord {
         Ok(Some(record))
     }
 
-    /// Whether a missing `node.json` was lost. The agent's record and the spare copy of `node.json`
-    /// are both written after it and removed before it. 0.1.0 leaves the spare behind, but not the
-    /// certificate, so a spare counts only together with a certificate.
+    /// Returns whether a missing `node.json` was lost rather than removed. The agent's record and
+    /// the spare copy of `node.json` are both written after `node.json` and removed before it, so
+    /// either one indicates a loss. Version 0.1.0 leaves the spare copy behind but removes the
+    /// certificate, so a spare copy counts only if a certificate exists too.
     fn was_lost(data_root: &Path) -> bool {
         let has_spare = state::spare_path(&Self::path(data_root)).exists();
         FileDisk::new(&agent_directory(data_root)).exists()
             || (has_spare && data_root.join("certs/node.crt").exists())
     }
 
-    /// Replaces the record: a crash leaves the old one or the new one.
+    /// Replaces the record atomically, so that a crash leaves either the old or the new record.
     pub(crate) fn save(&self, data_root: &Path) -> Result<(), RecordError> {
         let path = Self::path(data_root);
         let write = || {
@@ -174,7 +178,7 @@ impl NodeRecord {
     pub(crate) fn remove(data_root: &Path) -> Result<(), RecordError> {
         let path = Self::path(data_root);
         drop(fs::remove_file(state::spare_path(&path)));
-        // The removal must be durable before the files that the record vouches for are deleted.
+        // The record's removal must be durable before the membership's other files are deleted.
         match fs::remove_file(&path).and_then(|()| fs::File::open(data_root)?.sync_all()) {
             Err(err) if err.kind() != io::ErrorKind::NotFound => {
                 Err(RecordError { action: "remove", path, damaged: false, err })

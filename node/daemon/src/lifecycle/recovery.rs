@@ -1,5 +1,5 @@
-//! Makes a member the only manager of its cluster: from its own log, or from a backup. Its agent
-//! and its tasks go on.
+//! Makes a member the only manager of its cluster, using either its own Raft log or a backup. Its
+//! agent and its tasks keep running.
 
 use super::address;
 use super::context::Context;
@@ -79,12 +79,12 @@ pub(super) async fn restore_in_place(
     Ok(take_over(node, &member, state).await?)
 }
 
-/// Returns this node's manager, unless the others could continue without it, which would result in
-/// two clusters.
+/// Returns this node's manager. Fails if the other managers could continue without it, because
+/// recovery would then cause a split brain.
 async fn survivor(node: &Context) -> Result<ManagerHandle, RpcError> {
     let (manager, node_id) = node.state.get().require_manager()?;
-    // A manager that has stopped can't ask the others, but its node may have a session with their
-    // leader.
+    // A stopped manager can't query the other managers, but its node may still have a session with
+    // their leader.
     let has_stopped =
         matches!(*manager.consensus().leadership().borrow(), Leadership::Stopped { .. });
     let is_led = has_session(&*node.state.get().require_member()?);

@@ -1,5 +1,5 @@
-//! Reconnects a cluster whose addresses have changed, using those that the operator gives to one of
-//! its managers.
+//! Reconnects a cluster whose node addresses have changed, using the new addresses that the
+//! operator passes to one of its managers.
 //!
 //! No Raft member or log entry is dropped, so a majority of the managers must take part. This is
 //! not a lifecycle transition, and keeps no handle to the local manager, which may restart
@@ -53,7 +53,8 @@ pub(super) async fn run(node: &Context, remotes: &[String]) -> Result<(), RpcErr
     )))
 }
 
-/// The node at one of the addresses of a name.
+/// Finds the node that responds at one of `addrs`, which are the resolved addresses of one host
+/// name.
 async fn find(node: &Context, addrs: Vec<SocketAddr>) -> Option<(NodeId, SocketAddr)> {
     let began = Instant::now();
     while began.elapsed() < NODE_WAIT_MAX {
@@ -67,8 +68,8 @@ async fn find(node: &Context, addrs: Vec<SocketAddr>) -> Option<(NodeId, SocketA
     None
 }
 
-/// The id of the node at `addr`. Its first answer is only a claim, so a second call checks it
-/// against that node's key in the store.
+/// Returns the id of the node at `addr`. The first response is unauthenticated, so a second call
+/// verifies the id against that node's key in the store.
 async fn identify(node: &Context, addr: SocketAddr) -> Option<NodeId> {
     let node_id = send(node, addr, Expect::AnyNode, &Relocation::Ask).await?.node_id;
     let key = node.state.manager()?.store().view().node(node_id)?.public_key_digest;
@@ -93,7 +94,7 @@ async fn add_own(node: &Context, sightings: &mut Sightings) -> Result<(), RpcErr
     Ok(())
 }
 
-/// Returns the managers once they have a leader, and Raft has their addresses.
+/// Returns the managers once they have elected a leader and Raft has stored their addresses.
 async fn gather_managers(
     node: &Context,
     sightings: &Sightings,
@@ -120,8 +121,9 @@ async fn gather_managers(
     ))
 }
 
-/// Tells the nodes where the managers are, until all that answer have a leader. A timeout is no
-/// failure, because a node may still have to wait until its old address counts as dead.
+/// Sends the managers' addresses to the nodes, until every responding node has found a leader. A
+/// timeout is not a failure, because a node may still have to wait until its old address is
+/// considered dead.
 async fn gather_nodes(node: &Context, sightings: &Sightings, request: &Relocation) {
     let began = Instant::now();
     while began.elapsed() < NODE_WAIT_MAX {

@@ -1,5 +1,5 @@
-//! Gives a node the new address of its machine, and tells the nodes that have lost their managers.
-//! `clones` decides whether the machine may keep the node's identity.
+//! Moves a node to its machine's new address, and notifies the nodes that have lost contact with
+//! their managers. `clones` decides whether the machine may keep the node's identity.
 
 use super::context::Context;
 use super::record::{FormerAddress, NodeRecord};
@@ -16,10 +16,11 @@ use std::time::Duration;
 /// The longest time for one node's answer.
 const RELOCATION_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Where nodes have answered, if the store may have other addresses.
+/// The addresses at which nodes have responded. They may differ from the addresses in the store.
 pub(super) type Sightings = BTreeMap<NodeId, SocketAddr>;
 
-/// Makes the record advertise `ip`. That counts from the member's next start.
+/// Sets the record's advertised address to `ip`. The change takes effect at the member's next
+/// start.
 pub(super) fn move_to(node: &Context, record: &mut NodeRecord, ip: IpAddr) {
     let old = record.advertise;
     record.advertise.set_ip(ip);
@@ -45,8 +46,8 @@ pub(super) fn move_to(node: &Context, record: &mut NodeRecord, ip: IpAddr) {
 /// responds at its old one.
 pub(super) async fn is_unopposed(node: &Context, record: &NodeRecord) -> bool {
     let Ok((manager, own)) = node.state.get().require_manager() else { return false };
-    // Silence at the old address is not enough, because a firewall may hide the original from a
-    // clone. So the hardware id must match too, if one is recorded.
+    // It is not enough that nothing responds at the old address, because a firewall may hide the
+    // original from a clone. So the hardware id must match too, if one is recorded.
     let is_same_machine = record.hardware_id.is_none() || record.hardware_id == node.hardware_id();
     if manager.leader() != Some(own) || !is_same_machine {
         return false;
@@ -61,7 +62,8 @@ pub(super) async fn is_unopposed(node: &Context, record: &NodeRecord) -> bool {
     !answers.is_empty() && answers.iter().all(|answer| !answer.has_leader)
 }
 
-/// If this node leads, it tells itself and the nodes that are not ready where the managers are.
+/// If this node is the leader, sends the managers' addresses to its own agent and to the nodes that
+/// are not ready.
 pub(super) async fn call_back(node: &Context) {
     let Ok((manager, own)) = node.state.get().require_manager() else { return };
     if manager.leader() == Some(own) {
@@ -71,7 +73,7 @@ pub(super) async fn call_back(node: &Context) {
     }
 }
 
-/// Sends the request to the other nodes that are `wanted`, and returns the answers that come.
+/// Sends the request to the other nodes that `wanted` selects, and returns the responses received.
 pub(super) async fn tell(
     node: &Context,
     sightings: &Sightings,

@@ -1,5 +1,5 @@
-//! Starts and stops the manager according to the role in the certificate, and gets it a new log if
-//! its own is damaged.
+//! Starts and stops the manager according to the role in the certificate, and obtains a new Raft
+//! log if the manager's log is damaged.
 
 use super::autolock;
 use super::context::Context;
@@ -18,7 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Wait before a manager that did not start is tried again; it doubles with each failure.
+/// The initial delay before retrying a manager that failed to start. The delay doubles with each
+/// failure.
 const MANAGER_RETRY_MIN: Duration = Duration::from_secs(1);
 /// The longest wait between two attempts to start the manager.
 const MANAGER_RETRY_MAX: Duration = Duration::from_secs(10);
@@ -178,7 +179,7 @@ pub(super) async fn stop_manager(node: &Context, next: Role) {
     }
 }
 
-/// The failure and its remedy.
+/// Returns a message that describes the failure and how to fix it.
 pub(super) fn explain(err: &ManagerError) -> String {
     let remedy = match err {
         ManagerError::Place(obstacle) => way_out(obstacle),
@@ -188,7 +189,7 @@ pub(super) fn explain(err: &ManagerError) -> String {
     format!("{}; {remedy}", chain(err))
 }
 
-/// What the user can do for a manager that has not got a new log.
+/// Returns the suggested fix for a manager that failed to obtain a new Raft log.
 const fn way_out(obstacle: &RaftJoinError) -> &'static str {
     match obstacle {
         RaftJoinError::NobodyKnown => WITHOUT_MANAGERS,
@@ -207,8 +208,8 @@ async fn stopped_for_restart(manager: Option<&ManagerHandle>) -> (Restart, Strin
     }
 }
 
-/// Ends when the managers report that this one's place in Raft is not the one it runs with.
-/// Meanwhile it keeps the manager told of the node's list of managers.
+/// Completes when the managers report that this manager's Raft membership has been superseded.
+/// Until then, it forwards the node's list of managers to the local manager.
 async fn has_another_place(manager: Option<&ManagerHandle>, member: &Member) {
     let Some(manager) = manager else {
         return std::future::pending().await;
@@ -225,8 +226,9 @@ async fn has_another_place(manager: Option<&ManagerHandle>, member: &Member) {
             changed.await;
         }
     };
-    // A node can be demoted and promoted before it hears of either. Its certificate then stays the
-    // same, and only the list shows that it has lost a place which was confirmed earlier.
+    // A node can be demoted and promoted again before it learns of either change. Its certificate
+    // then stays the same, and only the list of managers shows that it has lost its previously
+    // confirmed Raft membership.
     let ask = async {
         loop {
             tokio::select! {

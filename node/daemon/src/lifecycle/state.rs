@@ -1,5 +1,5 @@
-//! The node's state. Readers see one consistent value and never wait: Raft's real-time thread is
-//! one of them.
+//! The node's state. Readers see one consistent value and never block, because Raft's real-time
+//! thread is one of the readers.
 //!
 //! ```text
 //! Alone ──init, join──► Pending ──► Starting ──► Active ──leave──► Pending ──► Alone
@@ -8,8 +8,9 @@
 //! with a certificate      └──join── Stranded ──leave --force──► Alone
 //! ```
 //!
-//! A failed `init` or `join` returns to the state that it began in. A starting or active node
-//! becomes `KeptOut` if another machine has its place, and `Pending` again if it is chosen.
+//! A failed `init` or `join` returns to the state in which it began. A starting or active node
+//! becomes `KeptOut` if another machine is acting as this node, and `Pending` again if this machine
+//! is chosen instead.
 
 use super::record::NodeRecord;
 use crate::machine::{KnownManagers, Overlay, Ports};
@@ -47,15 +48,16 @@ pub(crate) enum State {
     Alone,
     /// The node is about to start or is stopping, and serves nothing.
     Pending,
-    /// The ports are open. The manager serves Raft as soon as it runs, without waiting for overlay
-    /// and agent. A stopping manager passes through this state again.
+    /// The ports are open. The manager serves Raft as soon as it runs, without waiting for the
+    /// overlay and the agent. A stopping manager passes through this state again.
     Starting(Arc<dyn Ports>, Role),
     Active(Arc<Member>, Role),
     /// The node has a membership on disk, but can't resume it. The text is the reason.
     Stranded(String),
     /// The node's keys are sealed. It serves nothing until it is unlocked, and then resumes.
     Locked,
-    /// Another machine is this node. This one only asks whether it was chosen instead.
+    /// Another machine is acting as this node. This machine only polls whether it has been chosen
+    /// instead.
     KeptOut(Arc<dyn Ports>, Arc<NodeRecord>),
 }
 
@@ -151,13 +153,14 @@ impl Member {
         self.ports.identity().current().map(|identity| identity.role()).unwrap_or_default()
     }
 
-    /// The managers to call, the last leader first. The agent knows none before its first session.
+    /// Returns the managers to call, with the last known leader first. The agent's own list is
+    /// empty until its first session.
     pub(super) fn managers(&self) -> Vec<ManagerPeer> {
         let known = self.agent.managers();
         if known.is_empty() { self.seeds.clone() } else { known }
     }
 
-    /// Where the leader is, while this node has a session with it.
+    /// Returns the leader's address while this node has a session with it.
     pub(super) fn leader_addr(&self) -> Option<SocketAddr> {
         let session = *self.agent.session_state().borrow();
         if let SessionState::Open { addr, .. } = session { Some(addr) } else { None }
@@ -207,14 +210,14 @@ impl SharedState {
         }
     }
 
-    /// Ends once the state has changed after this call.
+    /// Returns a future that completes when the state changes after this call.
     pub(super) fn changed(&self) -> BoxFuture<'static, ()> {
         let mut states = self.0.subscribe();
         Box::pin(async move { drop(states.changed().await) })
     }
 
-    /// Ends once the node's state, its manager's view of rights, or its list of managers has
-    /// changed after this call.
+    /// Returns a future that completes when the node's state, its manager's view of access rights,
+    /// or its list of managers changes after this call.
     pub(super) fn rights_changed(&self, held: Access) -> BoxFuture<'static, ()> {
         let own = self.changed();
         let of_manager = self.manager().map(|manager| manager.rights_changed(held));
@@ -228,7 +231,8 @@ impl SharedState {
         Arc::new(move || state.get().member().map(|member| member.managers()).unwrap_or_default())
     }
 
-    /// The managers whose calls are served: those that a manager has named to the agent.
+    /// Returns the managers whose calls this node accepts: those on the list that the agent has
+    /// received from a manager.
     pub(super) fn trusted_managers(&self) -> KnownManagers {
         let state = self.clone();
         Arc::new(move || {

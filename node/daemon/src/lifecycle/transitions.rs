@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep};
 
 /// Longest time for one manager to answer a join.
 const JOIN_DEADLINE: Duration = Duration::from_secs(20);
-/// How long a join goes on asking managers that have no leader.
+/// How long a join keeps retrying while the managers have no leader.
 const ELECTION_WAIT_MAX: Duration = Duration::from_secs(5);
 const ELECTION_PAUSE: Duration = Duration::from_millis(250);
 
@@ -41,8 +41,8 @@ pub(super) async fn init(node: &Arc<Context>, options: InitOptions) -> Result<No
     from_alone(node, try_init(node, options)).await
 }
 
-/// Gives a manager's clone the place of an original that no longer answers. The clone is kept out,
-/// or is a manager at a new address that no node has reached.
+/// Lets a clone of a manager replace its original, which no longer responds. This applies if the
+/// clone is kept out, or if it is a manager at a new address that no node has reached.
 async fn succeed_original(node: &Arc<Context>, options: &InitOptions) -> Result<(), RpcError> {
     let state = node.state.get();
     let stored = NodeRecord::load(&node.options.data_root).ok().flatten();
@@ -64,7 +64,7 @@ async fn succeed_original(node: &Arc<Context>, options: &InitOptions) -> Result<
         return Err(RpcError::new(ErrorCode::FailedPrecondition, text));
     }
     let record = NodeRecord::clone(record);
-    // The ports are free only once nothing refers to them.
+    // The state is dropped first, because the ports are released only once nothing refers to them.
     drop(state);
     let (_, advertise) =
         address::choose(&node.options, &options.listen_addr, &options.advertise_addr, &[])
@@ -78,8 +78,8 @@ async fn succeed_original(node: &Arc<Context>, options: &InitOptions) -> Result<
     Ok(())
 }
 
-/// Acts on the result of the clone check for this machine, unless it has left meanwhile. [`resume`]
-/// must follow.
+/// Applies the result of the clone check, unless this machine has left the cluster meanwhile. The
+/// caller must then call [`resume`].
 pub(super) async fn obey(node: &Context, result: MachineOutcome) {
     let is_active = node.state.get().member().is_some();
     let is_kept_out = matches!(*node.state.get(), State::KeptOut(..));
@@ -101,7 +101,7 @@ pub(super) async fn obey(node: &Context, result: MachineOutcome) {
     }
 }
 
-/// Makes this node the only manager of the cluster in a backup.
+/// Restores a cluster from a backup, with this node as its only manager.
 pub(super) async fn restore(
     node: &Arc<Context>,
     mut state: shoal_store::State,
@@ -212,8 +212,8 @@ pub(super) async fn join(node: &Arc<Context>, options: JoinOptions) -> Result<()
     if joined.is_err() {
         member::stop(node).await;
         match stranded {
-            // A stranded node's files are not cleaned up: they are older than this attempt, and may
-            // hold the only copy of a cluster's log.
+            // A stranded node's files are not cleaned up, because they predate this attempt and may
+            // contain the only copy of a cluster's Raft log.
             Some(reason) => node.state.set(State::Stranded(reason)),
             None => undo(node).await?,
         }
@@ -221,8 +221,8 @@ pub(super) async fn join(node: &Arc<Context>, options: JoinOptions) -> Result<()
     Ok(joined?)
 }
 
-/// Tells a member that has lost all managers it knows where the current ones are. It keeps its id
-/// and its tasks.
+/// Gives the current managers' addresses to a member that can't reach any manager it knows. The
+/// member keeps its id and its tasks.
 async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcError> {
     let is_searching = *member.agent.session_state().borrow() == SessionState::Searching;
     let own = member.ports.identity().current().filter(|_| is_searching);
@@ -248,7 +248,8 @@ async fn reconnect(member: &Member, options: &JoinOptions) -> Result<(), RpcErro
     Err(already_a_member())
 }
 
-/// The managers according to the one at `addr`, which must have this node's root.
+/// Fetches the list of managers from the manager at `addr`, which must have the same root CA as
+/// this node.
 async fn managers_at(
     calls: &dyn AnonymousConnector,
     addr: SocketAddr,
@@ -259,7 +260,7 @@ async fn managers_at(
         Err(err) => err,
     };
     // Readmission may have failed because no leader can be elected without this node's vote. So
-    // this opens a session, which a manager that does not lead answers with its list of managers.
+    // open a session instead: a manager that is not the leader responds with its list of managers.
     let redirect = async {
         calls.open(addr, Expect::AnyManager, Method::Session).await.ok()?.recv().await.ok()?
     };
@@ -291,7 +292,7 @@ async fn try_join(
     let (identity, response) = ask_to_join(&*ports, &token, &key, &managers, options).await?;
     let node_id = identity.node_id();
     if !response.managers.iter().any(|peer| peer.node_id == node_id) {
-        // The node is not in this cluster's Raft, so any log on its disk is from another
+        // The node is not a Raft member of this cluster, so any log on its disk belongs to another
         // membership.
         node.files.forget_raft()?;
     }
@@ -328,7 +329,8 @@ async fn look_up_managers(options: &JoinOptions) -> Result<Vec<SocketAddr>, Life
     if managers.is_empty() { Err(failure) } else { Ok(managers) }
 }
 
-/// A token of another cluster is reported before a port that is in use, as in Docker.
+/// Rejects a token that belongs to another cluster. As in Docker, this error takes precedence over
+/// a port that is in use.
 async fn refuse_foreign_token(
     node: &Context,
     token: &JoinToken,
@@ -373,7 +375,8 @@ async fn ask_to_join(
                 matches!(&err, JoinError::Call(CallError::Remote(it)) if is_election(it));
             failure = LifecycleError::Join { addr, err: Box::new(err) };
         }
-        // Asking again is safe: the same key gets the same node, and uses the token once.
+        // Retrying is safe, because requests with the same key get the same node and consume the
+        // token only once.
         if !is_electing || start.elapsed() >= ELECTION_WAIT_MAX {
             return Err(failure);
         }
@@ -401,7 +404,7 @@ async fn strand(node: &Context, error: &LifecycleError) {
     node.state.set(State::Stranded(text));
 }
 
-/// Opens the keys of a locked node. [`resume`] must follow.
+/// Unseals the keys of a locked node. The caller must then call [`resume`].
 pub(super) fn unlock(node: &Context, key: &UnlockKey) -> Result<(), RpcError> {
     if !matches!(*node.state.get(), State::Locked) {
         return Err(RpcError::new(ErrorCode::Conflict, "swarm is not locked"));
@@ -442,8 +445,8 @@ async fn try_resume(node: &Arc<Context>) -> Result<(), LifecycleError> {
     come_back(node, ports, &identity, record).await
 }
 
-/// Starts a former member. It runs its tasks even if its manager does not start; the role loop
-/// retries that.
+/// Resumes an existing membership. The node runs its tasks even if its manager fails to start. The
+/// role loop then retries starting the manager.
 async fn come_back(
     node: &Arc<Context>,
     ports: Arc<dyn Ports>,
@@ -510,8 +513,8 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
         }
         leaving::remove_tasks(node).await;
     } else if force && matches!(*state, State::Alone) {
-        // A node that has lost both its certificate and its record starts alone, but still has its
-        // tasks and networks.
+        // A node that has lost both its certificate and its record starts outside any cluster, but
+        // still has its tasks and networks.
         if node.files.has_leftovers() {
             leaving::remove_tasks(node).await;
         } else if !node.machine.remove_overlay().await {
@@ -535,7 +538,8 @@ pub(super) async fn leave(node: &Context, force: bool) -> Result<(), RpcError> {
     Ok(become_alone(node, node.files.wipe())?)
 }
 
-/// A node whose files could not be `deleted` is stranded, so that `leave --force` can try again.
+/// Sets the node's state after its files were deleted. If `deleted` is an error, the node becomes
+/// stranded, so that `leave --force` can retry.
 fn become_alone(node: &Context, deleted: Result<(), LifecycleError>) -> Result<(), LifecycleError> {
     node.state.set(match &deleted {
         Ok(()) => State::Alone,

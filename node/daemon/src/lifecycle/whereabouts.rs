@@ -19,10 +19,11 @@ use tokio::time::Instant;
 /// The time that managers get to elect a leader and to store their addresses.
 const DETOUR_LIFE: Duration = Duration::from_secs(60);
 
-/// The addresses that the operator has named. They outlast a restart of the manager.
+/// The new addresses that the operator has specified. They survive a restart of the manager.
 #[derive(Default)]
 pub(super) struct Directions {
-    /// The address that this node is to advertise, until it does.
+    /// The new address that this node must advertise. It is set until the node advertises that
+    /// address.
     pub(super) own: watch::Sender<Option<IpAddr>>,
     detours: Mutex<BTreeMap<NodeId, Detour>>,
 }
@@ -35,7 +36,7 @@ struct Detour {
     until: Instant,
 }
 
-/// A manager's connector, which follows the detours.
+/// A manager's connector that applies the address redirects.
 pub(super) struct Detouring {
     pub(super) inner: Arc<dyn Connector>,
     pub(super) directions: Arc<Directions>,

@@ -1,5 +1,5 @@
-//! Serves the bulk port: managers read the logs of this node's tasks, its load, and its paths to
-//! its peers, and reach into its tasks. Nodes get images, and send the data of volumes.
+//! Serves the bulk port. Managers use it to read this node's task logs, load and network paths to
+//! its peers, and to connect to its tasks. Nodes use it to fetch images and to send volume data.
 
 use crate::machine::KnownManagers;
 use async_trait::async_trait;
@@ -13,7 +13,7 @@ use shoal_transport::query::OwnNode;
 use shoal_transport::{Expect, Peer, PeerIdentity, RpcHandler, RpcStream, StreamError};
 use std::sync::Arc;
 
-/// Answers the questions of managers, whether they come to the bulk port or from this process.
+/// Handles queries from managers, whether they arrive at the bulk port or come from this process.
 #[derive(Clone)]
 pub(crate) struct ThisNode {
     pub(crate) responder: Responder,
@@ -40,8 +40,8 @@ pub(super) struct BulkHandler {
 
 #[async_trait]
 impl RpcHandler for BulkHandler {
-    /// Grants access by the node's list of managers. There is no list of workers, so the leader is
-    /// asked about those.
+    /// Grants access based on the node's list of managers. The node has no list of workers, so it
+    /// queries the leader about callers that are workers.
     fn rights(&self, caller: &PeerIdentity) -> Access {
         let is_listed =
             (self.managers)().iter().any(|manager| Expect::exactly(manager).admits(caller));

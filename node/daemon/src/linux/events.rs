@@ -1,4 +1,4 @@
-//! Starts the node's events, and adds those of its manager to them.
+//! Starts the node's event stream, and adds the events of the local manager to it.
 
 use async_trait::async_trait;
 use shoal_engine::EngineHandle;
@@ -8,7 +8,7 @@ use shoal_model::monitoring::event::{Event, EventType};
 use std::io;
 use std::time::SystemTime;
 
-/// Starts the journal with the engine's events so far, and the start of the daemon.
+/// Starts the journal with the engine's events so far, and an event for the daemon's start.
 pub(crate) async fn start(engine: &EngineHandle, id: &str, name: &str) -> io::Result<NodeEvents> {
     let events = NodeEvents::start(engine).await?;
     let started = Event::new(EventType::Daemon, "start", id, SystemTime::now().into());

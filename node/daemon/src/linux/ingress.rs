@@ -1,5 +1,5 @@
-//! Keeps the node's proxy in line with the leader's state, and with what the overlay finds out
-//! about other nodes.
+//! Keeps the node's proxy in sync with the leader's state, and with the overlay's information about
+//! other nodes.
 
 use futures_util::StreamExt as _;
 use shoal_agent::SinkError;
@@ -23,10 +23,11 @@ use tokio::sync::Mutex;
 pub(super) struct Ingress {
     overlay: OverlayHandle,
     proxy: ProxyHandle,
-    /// The certificate that names no site, made when this daemon first has routes. It holds `None`
-    /// if that has failed.
+    /// A fallback certificate without any host name, generated when this daemon first has routes.
+    /// It holds `None` if generating it failed.
     nameless: OnceLock<Option<SiteCertificate>>,
-    /// Locked while the proxy takes a state, so that an older one never follows a newer one.
+    /// Locked while a state is applied to the proxy, so that an older state never overwrites a
+    /// newer one.
     states: Mutex<States>,
 }
 
@@ -35,9 +36,9 @@ struct States {
     /// The leader's latest network state, or `None` until it has sent one. A proxy that an earlier
     /// daemon started keeps working meanwhile.
     newest: Option<Arc<NetState>>,
-    /// What the proxy is known to use.
+    /// The state that the proxy is known to be using.
     applied: Option<Arc<IngressState>>,
-    /// What `applied` was computed from, if there is one.
+    /// The inputs that `applied` was computed from, if it is set.
     basis: IngressBasis,
 }
 
@@ -46,7 +47,7 @@ impl Ingress {
         Self { overlay, proxy, nameless: OnceLock::new(), states: Mutex::default() }
     }
 
-    /// Returns when the proxy routes by `state`.
+    /// Returns once the proxy is routing according to `state`.
     pub(super) async fn route(&self, state: Arc<NetState>) -> Result<(), SinkError> {
         let mut states = self.states.lock().await;
         states.newest = Some(state);
@@ -82,7 +83,8 @@ impl Ingress {
         states.applied = None;
         match self.proxy.apply(Arc::clone(&wanted)).await {
             Ok(()) => states.applied = Some(wanted),
-            // A proxy that does not run sends nothing to any task, so no update has to wait for it.
+            // A proxy that is not running sends no traffic to any task, so no update has to wait
+            // for it.
             Err(_) if self.proxy.counters().await.is_none() => {}
             Err(err) => return Err(SinkError { reason: chain(&err) }),
         }
@@ -119,8 +121,8 @@ impl Ingress {
     }
 }
 
-/// A certificate that proves nothing and names no site. A load balancer needs one to check this
-/// node by its address.
+/// Generates a fallback certificate that has no host name and authenticates nothing. A load
+/// balancer needs a certificate to health-check this node by its IP address.
 fn nameless_certificate() -> Option<SiteCertificate> {
     let made = site::temporary("shoal.invalid", SystemTime::now().into());
     let made = made

@@ -5,10 +5,11 @@ use shoal_engine::{Memory, NodeGroup};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// A shortage begins with this many low readings in a row, so that one burst is none.
+/// A shortage begins after this many consecutive low readings, so that a single burst is not
+/// reported.
 const LOW_READINGS: u8 = 3;
 
-/// The memory of the machine. Clones share what was last seen.
+/// Watches the machine's memory. Clones share the latest readings.
 #[derive(Clone)]
 pub(crate) struct MemoryWatch {
     node: NodeGroup,

@@ -2,7 +2,8 @@
 //! control port.
 //!
 //! The daemon that owns the port listens on a unix socket that is named after the port and its
-//! network namespace. An abstract name would be open to containers in the host's network.
+//! network namespace. The socket is a file, because containers on the host network could connect to
+//! an abstract socket.
 
 use shoal_transport::Endpoint;
 use std::io::{self, Read as _};
@@ -13,11 +14,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Longest wait for the owner's answer, and then for its connections to let go of the socket.
+/// The timeout for the port owner's response, and then again for its connections to release the
+/// socket.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 const BIND_PAUSE: Duration = Duration::from_millis(5);
 
-/// Shared by all daemons of a machine, whatever their run roots.
+/// The directory for the sockets. All daemons on a machine share it, regardless of their run roots.
 const DIRECTORY: &str = "/run/shoal-ports";
 
 fn name(port: u16) -> io::Result<PathBuf> {
@@ -25,7 +27,7 @@ fn name(port: u16) -> io::Result<PathBuf> {
     Ok(Path::new(DIRECTORY).join(format!("{namespace}-{port}.sock")))
 }
 
-/// The file of a socket, which is removed with this value.
+/// A socket file, which is removed when this value is dropped.
 struct SocketFile(PathBuf);
 
 impl Drop for SocketFile {
@@ -35,7 +37,7 @@ impl Drop for SocketFile {
     }
 }
 
-/// Moves `bulk` away when another daemon asks, and reports the new port.
+/// Moves `bulk` to another port when another daemon requests its port, and reports the new port.
 pub(super) async fn give_way(bulk: Endpoint, port: watch::Sender<u16>) -> io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(DIRECTORY)?;
     let path = name(bulk.local_addr().port())?;
@@ -48,8 +50,8 @@ pub(super) async fn give_way(bulk: Endpoint, port: watch::Sender<u16>) -> io::Re
     Ok(())
 }
 
-/// Asks the daemon whose bulk port is at `addr`, if there is one, and waits until the address is
-/// free.
+/// Asks the daemon whose bulk port is at `addr`, if there is one, to release it. Then waits until
+/// the address is free.
 pub(super) fn ask_for(addr: std::net::SocketAddr) -> io::Result<()> {
     if is_free_within(addr, Duration::ZERO) {
         return Ok(());

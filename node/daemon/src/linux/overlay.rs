@@ -1,8 +1,8 @@
-//! The node's part in networks across hosts: starts it, feeds it, and asks the managers for
-//! addresses.
+//! Connects the node to the overlay networks: starts the overlay, passes it the network state, and
+//! requests addresses from the managers.
 //!
-//! A machine that can't have an overlay is a node all the same: its containers are refused networks
-//! of the cluster, with the reason.
+//! A machine that can't run an overlay can still be a node. Attaching its containers to cluster
+//! networks then fails with an error that gives the reason.
 
 use super::ingress::Ingress;
 use crate::machine::{KnownManagers, MeshPlace, Overlay};
@@ -124,7 +124,7 @@ impl OverlaySettings {
         with(Some(overlay))
     }
 
-    /// Takes the cluster's networks from the engine and the machine. Returns whether the machine
+    /// Removes the cluster's networks from the engine and the machine. Returns whether the machine
     /// had any.
     pub(super) async fn remove(&self, engine: &EngineHandle) -> bool {
         release_floating(&self.floating).await;
@@ -153,13 +153,13 @@ pub(crate) async fn release_floating(floating: &FloatingHandle) {
     }
 }
 
-/// Avoids Swarm's port if Docker is in a swarm. After a reboot Docker may start later, and it can't
-/// use another port.
+/// Avoids Swarm's data path port if Docker on this machine is in a swarm. After a reboot Docker may
+/// start later than this daemon, and Docker can't use another port.
 pub(crate) fn default_mesh_port(port: u16, docker_is_in_swarm: bool) -> u16 {
     if port == DEFAULT_DATA_PATH_PORT && docker_is_in_swarm { port + 1 } else { port }
 }
 
-/// Like [`default_mesh_port`], with a warning if that is not the cluster's `port`.
+/// Like [`default_mesh_port`], but logs a warning if the result differs from the cluster's `port`.
 async fn beside_docker(port: u16, data_root: &Path) -> u16 {
     let next = default_mesh_port(port, shoal_queries::docker::is_in_swarm(data_root).await);
     if next == port {
@@ -224,7 +224,7 @@ impl Overlay for KernelOverlay {
 }
 
 impl KernelOverlay {
-    /// Takes over the floating IPs of the last daemon, and releases them all when the node is
+    /// Takes over the floating IPs from the previous daemon, and releases them all when the node is
     /// removed from the cluster.
     async fn keep_floating(&self, agent: AgentHandle) {
         if let Err(err) = self.floating.resume().await {
@@ -283,7 +283,7 @@ impl KernelOverlay {
     }
 }
 
-/// The overlay as the agent sees it.
+/// The agent's interface to the overlay.
 struct Sink(OverlayHandle, Arc<Ingress>);
 
 fn sink_error(err: &OverlayError) -> SinkError {
@@ -344,7 +344,8 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    /// Asks the managers one after the other, the last leader first, until one decides.
+    /// Sends the request to the managers one at a time, starting with the last known leader, until
+    /// one gives a definitive response.
     async fn ask<R: Request>(&self, request: R) -> Result<R::Response, RpcError> {
         let request: ControlRequest = request.into();
         let managers = (self.managers)();

@@ -12,8 +12,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// A port may stay taken for a moment: the bulk port of the last membership is closed in the
-/// background, and a child process holds a copy of every socket until its `exec`.
+/// How long to wait for a port that is still briefly in use. The previous membership's bulk port is
+/// closed in the background, and a child process holds a copy of every socket until its `exec`.
 const CLOSING_MAX: std::time::Duration = std::time::Duration::from_millis(250);
 
 pub(crate) struct QuicPorts {
@@ -161,7 +161,7 @@ impl Ports for QuicPorts {
     }
 }
 
-/// Any address and port in the family of `like`.
+/// Returns the wildcard address and port in the same address family as `like`.
 pub(super) fn any_port(like: SocketAddr) -> SocketAddr {
     match like {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),

@@ -1,10 +1,11 @@
-//! The system call behind the priority of Raft's threads. The manager has no unsafe code, so it is
-//! passed in.
+//! The system call that sets the priority of Raft's threads. It is passed to the manager from here,
+//! because the manager has no unsafe code.
 
 use shoal_raft::Priority;
 use std::io;
 
-/// From 1 to 99: above ordinary work, below the kernel's own threads.
+/// The real-time priority, on the scale from 1 to 99. It is above ordinary work, and below the
+/// kernel's own threads.
 const REALTIME_PRIORITY: libc::c_int = 10;
 
 /// Sets the priority of the calling thread.

@@ -1,5 +1,5 @@
-//! Connects the proxy's handle to the engine, which knows who has published a port, and to those
-//! who read its counts.
+//! Connects the proxy's handle to the engine, which knows who has published a port, and to the
+//! consumers of the proxy's counters.
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -29,14 +29,14 @@ pub(crate) fn proxy_handle(options: &EngineOptions, engine: &EngineHandle) -> Pr
     })
 }
 
-/// The proxy, for the questions of the leader.
+/// The proxy's interface for queries from the leader.
 pub(crate) struct QueriedProxy {
     proxy: ProxyHandle,
     started: Instant,
 }
 
 impl QueriedProxy {
-    /// Is called as the daemon starts.
+    /// Called when the daemon starts, and records that start time.
     pub(crate) fn new(proxy: ProxyHandle) -> Self {
         Self { proxy, started: Instant::now() }
     }
@@ -60,7 +60,7 @@ impl OwnProxy for QueriedProxy {
     }
 }
 
-/// Where the history gets the proxy's requests from.
+/// Returns the source from which the history collects the proxy's requests.
 pub(crate) fn request_source(proxy: ProxyHandle) -> impl Fn() -> BoxFuture<'static, Taken> + Send {
     move || {
         let proxy = proxy.clone();
@@ -68,7 +68,7 @@ pub(crate) fn request_source(proxy: ProxyHandle) -> impl Fn() -> BoxFuture<'stat
     }
 }
 
-/// Keeps the requests that fail at this proxy.
+/// Returns a recorder for the requests that fail at this proxy.
 pub(crate) fn failure_recorder(data_root: &Path, proxy: ProxyHandle) -> FailureRecorder {
     let take = move || {
         let proxy = proxy.clone();

@@ -57,8 +57,8 @@ fn credentials(header: Option<&str>) -> Option<RegistryAuth> {
     RegistryAuth::from_header(header?).ok()?
 }
 
-/// The error for a failed look-up of an image. Its underlying causes go only to the log, because
-/// they may quote a signed URL.
+/// Returns the error for a failed image lookup. The underlying causes are only logged, because they
+/// may contain a signed URL.
 fn refusal(err: &PullError) -> RpcError {
     tracing::debug!(err = %chain(err), "failed to look up the image of a service");
     match err {

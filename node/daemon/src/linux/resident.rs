@@ -1,13 +1,14 @@
 //! Keeps the daemon's code in memory.
 //!
-//! A machine that runs out of memory drops the code of all programs before it kills one. The
-//! daemon would then stall just when it has to end the cause, and to send its heartbeats.
+//! When a machine runs out of memory, the kernel evicts the code pages of all programs before it
+//! kills one. The daemon would then stall just when it has to stop the offending container and send
+//! its heartbeats.
 
 use std::ops::Range;
 use std::{fs, io};
 
-/// Locks each page of the program's code and constants from its first use on. Unused pages take no
-/// memory, and children inherit no lock.
+/// Locks each page of the program's code and constants in memory when it is first used. Unused
+/// pages take no memory, and child processes don't inherit the locks.
 pub(crate) fn lock_code() -> io::Result<()> {
     for range in fs::read_to_string("/proc/self/maps")?.lines().filter_map(read_only_file) {
         let start = std::ptr::without_provenance(range.start);
@@ -19,7 +20,8 @@ pub(crate) fn lock_code() -> io::Result<()> {
     Ok(())
 }
 
-/// The addresses in a line of `/proc/self/maps`, if it maps a file that can only be read or run.
+/// Returns the address range in a line of `/proc/self/maps`, if the line maps a file as read-only
+/// or executable, and not writable.
 fn read_only_file(line: &str) -> Option<Range<usize>> {
     let (addresses, rest) = line.split_once(' ')?;
     let (start, end) = addresses.split_once('-')?;

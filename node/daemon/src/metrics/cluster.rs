@@ -1,5 +1,5 @@
-//! The numbers of the cluster's objects. Only the leader reports them, so that a sum counts each
-//! object once.
+//! The metrics of the cluster's objects. Only the leader reports them, so that a sum over all nodes
+//! counts each object once.
 
 use super::scrape::Scrape;
 use prometheus_client::metrics::MetricType::{Counter, Gauge};

@@ -1,4 +1,4 @@
-//! The daemon's numbers for monitoring. docs/reference/metrics.md lists them.
+//! The daemon's metrics. docs/reference/metrics.md lists them.
 
 mod cluster;
 mod network;
@@ -19,11 +19,11 @@ use shoal_store::consensus::Leadership;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a part of the daemon has to supply its metrics; after that the rest is reported without
-/// them.
+/// The timeout for a daemon component to supply its metrics. After that, the remaining metrics are
+/// reported without them.
 const PART_MAX: Duration = Duration::from_secs(2);
 
-/// Numbers of everything that runs now.
+/// Renders the metrics of all components that are currently running.
 pub(crate) async fn render(
     engine: &EngineHandle,
     lifecycle: &Lifecycle,
@@ -66,7 +66,8 @@ pub(crate) async fn render(
         }
         return out.finish();
     };
-    // Thousands of tasks take a while, which must not delay the node's heartbeats.
+    // Rendering thousands of tasks is slow, so it runs on a blocking thread, where it can't delay
+    // the node's heartbeats.
     let finished = shoal_spawn::spawn_blocking(move || {
         write_cluster(&mut out, &manager);
         out.finish()
@@ -74,7 +75,8 @@ pub(crate) async fn render(
     finished.await.unwrap_or_default()
 }
 
-/// A manager that does not lead reports only its own lost quorum.
+/// Writes the cluster metrics. A manager that is not the leader reports only whether it has lost
+/// quorum.
 fn write_cluster(out: &mut Scrape, manager: &ManagerHandle) {
     let state = manager.store().view();
     let mut conditions = Vec::from_iter(manager.lost_quorum());

@@ -1,4 +1,4 @@
-//! The numbers of this node's proxy.
+//! The metrics of this node's proxy.
 
 use super::scrape::Scrape;
 use prometheus_client::metrics::MetricType;

@@ -8,7 +8,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use std::fmt;
 
-/// The value of a sample. Counts stay whole, so that they are written without a fraction.
+/// The value of a sample. Counts are kept as integers, so that they are written without a fraction.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Number {
     Whole(u64),
@@ -58,8 +58,8 @@ impl Scrape {
         self.0.register(name, help.trim_end_matches('.'), Family { kind, samples });
     }
 
-    /// Adds histograms, each with its label's value, its counts and its sum. There is one count
-    /// more than `bounds`.
+    /// Adds histograms, each with its label value, its bucket counts and its sum. There is one more
+    /// count than there are `bounds`.
     pub(super) fn histograms<'a>(
         &mut self,
         name: &str,

@@ -1,4 +1,4 @@
-//! The default AppArmor profile: whether this machine can have it, and loading it.
+//! The default AppArmor profile: checking whether this machine supports it, and loading it.
 
 use oci_spec::runtime::Process;
 use parking_lot::Mutex;
@@ -15,8 +15,8 @@ const LOADED_PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
 const PARSERS: [&str; 3] =
     ["/usr/sbin/apparmor_parser", "/sbin/apparmor_parser", "/usr/bin/apparmor_parser"];
 
-/// The program that compiles profiles, if this daemon may load any. It is looked for once, so that
-/// containers and their execs agree.
+/// The program that compiles profiles, if this daemon may load any. It is looked up only once, so
+/// that containers and their execs get the same profile.
 static PARSER: LazyLock<Option<&str>> = LazyLock::new(|| {
     let may_load = is_enabled() && std::fs::File::open(LOADED_PROFILES).is_ok();
     PARSERS.into_iter().find(|path| may_load && Path::new(path).exists())
@@ -33,17 +33,18 @@ pub(crate) fn has_default() -> bool {
     PARSER.is_some()
 }
 
-/// For `info`, on a machine that could confine containers and does not.
+/// Returns a warning for `info` if the machine could apply the default profile to containers but
+/// does not.
 pub(crate) fn warning() -> Option<String> {
     let text = "containers run without an AppArmor profile, because the daemon can't load one: install the \
                 package `apparmor`, and restart the daemon";
     (is_enabled() && !has_default()).then(|| text.to_owned())
 }
 
-/// Loads the default profile, if this machine can have it. Blocks.
+/// Loads the default profile if this machine supports it. This function blocks.
 ///
-/// The first call replaces the text of an earlier version. Later calls load it only if somebody has
-/// unloaded it, as `aa-remove-unknown` does.
+/// The first call replaces any profile that an earlier version has loaded. Later calls load the
+/// profile only if it has been unloaded, as `aa-remove-unknown` does.
 pub(crate) fn load_default() -> io::Result<()> {
     static IS_OURS: Mutex<bool> = Mutex::new(false);
     let Some(parser) = *PARSER else { return Ok(()) };
@@ -64,10 +65,10 @@ pub(crate) fn load_default() -> io::Result<()> {
     written
 }
 
-/// Takes the default profile from an exec if the container's first process `pid` is unconfined: the
-/// container is older than the profile, or somebody has unloaded that. Otherwise the exec could not
-/// start, or could not signal the container's processes, and a health check would fail for a
-/// healthy program.
+/// Removes the default profile from an exec if the container's first process `pid` is unconfined.
+/// That happens if the container is older than the profile, or if the profile was unloaded. With
+/// the profile, the exec could not start or could not signal the container's processes, and a
+/// health check would fail for a healthy program.
 pub(crate) fn follow_container(process: &mut Process, pid: u32) {
     if process.apparmor_profile().as_deref() != Some(DEFAULT_PROFILE) {
         return;
@@ -79,11 +80,11 @@ pub(crate) fn follow_container(process: &mut Process, pid: u32) {
 }
 
 fn text() -> String {
-    // Without a policy version, AppArmor 3 and later don't enforce the rules for sockets. AppArmor
-    // 2 has none.
+    // Without a policy version, AppArmor 3 and later don't enforce the socket rules. AppArmor 2 has
+    // no policy versions.
     let has_versions = Path::new("/etc/apparmor.d/abi/3.0").exists();
     let version = if has_versions { "abi <abi/3.0>,\n" } else { "" };
-    // Such as `unconfined`, or `name (enforce)`.
+    // The daemon's own profile, such as `unconfined` or `name (enforce)`.
     let own = std::fs::read_to_string("/proc/self/attr/apparmor/current").unwrap_or_default();
     let own = own.trim_end().split(" (").next().filter(|name| !name.is_empty());
     format!("{version}@{{daemon}}=\"{}\"\n{PROFILE_TEXT}", own.unwrap_or("unconfined"))

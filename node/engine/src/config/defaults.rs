@@ -16,15 +16,18 @@ pub struct ContainerDefaults {
     /// `default-cgroupns-mode` is `host` instead of `private`.
     pub cgroupns_host: bool,
     pub no_new_privileges: bool,
-    /// The path of a profile in Docker's format, `unconfined` or `builtin`. Empty: `builtin`.
+    /// The path of a seccomp profile in Docker's format, `unconfined` or `builtin`. An empty string
+    /// means `builtin`.
     pub seccomp_profile: String,
     pub init: bool,
-    /// `USER[:GROUP]` or `default`: the user whose subordinate ids the containers use. Empty: no
-    /// user namespaces.
+    /// The user whose subordinate ids the containers use, as `USER[:GROUP]` or `default`. An empty
+    /// string disables user namespaces.
     pub userns_remap: String,
-    /// Later directories win. `None`: /etc/cdi and /var/run/cdi. An empty list turns CDI off.
+    /// The directories with CDI specs, of which later ones take precedence. `None` means /etc/cdi
+    /// and /var/run/cdi. An empty list disables CDI.
     pub cdi_spec_dirs: Option<Vec<PathBuf>>,
-    /// Microseconds, for the parent cgroup of all containers. Zero: unchanged.
+    /// The real-time scheduling period in microseconds, for the parent cgroup of all containers.
+    /// Zero leaves it unchanged.
     pub cpu_rt_period_us: i64,
     /// Microseconds of real-time scheduling that all containers together may have in each period.
     pub cpu_rt_runtime_us: i64,

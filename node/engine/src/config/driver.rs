@@ -16,7 +16,7 @@ pub enum Driver {
 }
 
 impl Driver {
-    /// The word in Docker's API.
+    /// Returns the driver's name in Docker's API.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Bridge => "bridge",

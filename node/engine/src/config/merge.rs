@@ -8,7 +8,7 @@ use shoal_model::spec::Healthcheck;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// The beginnings of the labels that a task of a stack does not take from its image.
+/// The label prefixes that a stack's task does not inherit from its image.
 const RESERVED_LABELS: [&str; 3] = ["com.docker.", "shoal.", "traefik."];
 
 /// The program and its arguments.
@@ -42,8 +42,8 @@ pub(crate) fn merge(config: &mut ContainerConfig, image: &Image) -> Result<()> {
     }
     merge_health(config, image);
     if config.entrypoint.as_ref().is_some_and(|words| words.len() == 1 && words[0].is_empty()) {
-        // The entrypoint becomes an empty list. With `None`, a container that is made from these
-        // settings would get the image's entrypoint again.
+        // The entrypoint is set to an empty list. With `None`, a container created from these
+        // settings would inherit the image's entrypoint again.
         config.entrypoint = Some(Vec::new());
     }
     let dir: PathBuf = Path::new(&config.working_dir).components().collect();
@@ -67,9 +67,9 @@ pub(crate) fn command(config: &ContainerConfig) -> Result<Command> {
     }
 }
 
-/// Adds the image's labels. A stack's task takes none of the `RESERVED_LABELS`, because whoever
-/// chooses its image may not be allowed to set the labels that Shoal, Docker's tools or Traefik act
-/// on.
+/// Adds the image's labels. A stack's task inherits none of the `RESERVED_LABELS`, because the user
+/// who chooses its image may not be allowed to set the labels that Shoal, Docker's tools or Traefik
+/// act on.
 fn merge_labels<'a>(
     config: &mut ContainerConfig,
     from: impl Iterator<Item = (&'a String, &'a String)>,

@@ -1,5 +1,5 @@
-//! The container configuration that a user requests. Docker's fields in the engine's own types; the
-//! API converts at its edge.
+//! The container configuration that a user requests. It has Docker's fields, in the engine's own
+//! types. The API layer converts between the two.
 
 pub(crate) mod apparmor;
 pub(crate) mod defaults;
@@ -83,10 +83,10 @@ impl<'de> Deserialize<'de> for ContainerPort {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PortBinding {
     pub host_ip: IpAddr,
-    /// First and last host port that may be taken; `(0, 0)`: any free one.
+    /// The first and last host port that may be allocated. `(0, 0)` means any free port.
     pub host_ports: (u16, u16),
-    /// Whether the user asked for 0.0.0.0 explicitly. Otherwise a `host_ip` of 0.0.0.0 means that
-    /// no address was named, which includes IPv6.
+    /// Whether the user specified 0.0.0.0 explicitly. If not, a `host_ip` of 0.0.0.0 means that no
+    /// address was given, so the port is published on IPv6 too.
     pub ipv4_only: bool,
 }
 
@@ -115,7 +115,7 @@ pub enum NetworkMode {
     None,
     /// The network namespace of another container, given by name or id.
     Container(String),
-    /// A local network or an attachable one of the cluster, by name or id.
+    /// A local network or an attachable cluster network, by name or id.
     Named(String),
 }
 
@@ -157,7 +157,7 @@ pub enum NamespaceMode {
 }
 
 impl NamespaceMode {
-    /// Reads Docker's text; `field` names it in the error.
+    /// Parses Docker's string format. `field` is the field name to use in the error.
     pub fn parse(field: &str, text: &str) -> Result<Self, EngineError> {
         match text {
             "" | "private" => Ok(Self::Private),
@@ -180,7 +180,7 @@ impl fmt::Display for NamespaceMode {
     }
 }
 
-/// When an ended container is started again by the engine.
+/// When the engine restarts a container that has exited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum RestartPolicy {
     #[default]
@@ -212,7 +212,7 @@ pub struct DeviceMapping {
     pub host_path: String,
     /// The device's path in the container. If it is empty, the host's path is used.
     pub container_path: String,
-    /// `rwm` or a part of it.
+    /// The access permissions: `rwm` or a subset of it.
     pub permissions: String,
 }
 
@@ -228,7 +228,7 @@ pub struct DeviceRequest {
     pub options: BTreeMap<String, String>,
 }
 
-/// The kinds of an IPC namespace of the container's own.
+/// The sharing modes of a container's own IPC namespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IpcSharing {
     Private,
@@ -276,7 +276,7 @@ pub struct ResourceLimits {
     pub cpu_rt_runtime_us: i64,
     /// 10 to 1000.
     pub blkio_weight: u16,
-    /// Paths of devices, each with its value.
+    /// For each kind of block device rule, the device paths and their values.
     pub block_devices: BTreeMap<BlockRule, Vec<(String, u64)>>,
 }
 
@@ -299,14 +299,14 @@ pub struct HostConfig {
     pub binds: Vec<String>,
     /// Mounts in the long form.
     pub mounts: Vec<ContainerMount>,
-    /// Target to options of memory file systems: `size=64m,mode=1777,ro`.
+    /// The tmpfs mounts, as a map from target path to options such as `size=64m,mode=1777,ro`.
     pub tmpfs: BTreeMap<String, String>,
     /// `NAME[:ro|rw]` of containers whose mounts this one gets too.
     pub volumes_from: Vec<String>,
     pub network_mode: NetworkMode,
     pub port_bindings: BTreeMap<ContainerPort, Vec<PortBinding>>,
-    /// The container of a task reaches the cloud's metadata service even if the cluster closes it.
-    /// Users' containers always do.
+    /// Whether a task's container may reach the cloud's metadata service even if the cluster blocks
+    /// it. Containers that users create directly can always reach it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cloud_metadata: bool,
     /// Publish every exposed port on a free host port.
@@ -317,7 +317,7 @@ pub struct HostConfig {
     pub restart_policy: RestartPolicy,
     /// Remove the container and its anonymous volumes when it ends.
     pub auto_remove: bool,
-    /// Every capability and device that the daemon has, no confinement.
+    /// Run with every capability and device that the daemon has, and without confinement.
     pub privileged: bool,
     /// Added capabilities, with or without `CAP_`, or `ALL`.
     pub cap_add: Vec<String>,
@@ -332,11 +332,11 @@ pub struct HostConfig {
     /// `NAME:ADDRESS` for /etc/hosts; `host-gateway` stands for the bridge's own address.
     pub extra_hosts: Vec<String>,
     pub pid_mode: NamespaceMode,
-    /// System V and POSIX objects.
+    /// The IPC namespace, which contains System V and POSIX IPC objects.
     pub ipc_mode: NamespaceMode,
-    /// Host name: private or host.
+    /// The UTS (host name) namespace: private or host.
     pub uts_mode: NamespaceMode,
-    /// Cgroup view: private or host. `None`: the daemon's default.
+    /// The cgroup namespace: private or host. `None` selects the daemon's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cgroupns_mode: Option<NamespaceMode>,
     pub resources: ResourceLimits,
@@ -352,9 +352,9 @@ pub struct HostConfig {
     pub devices: Vec<DeviceMapping>,
     /// Supplementary groups, by name or number.
     pub group_add: Vec<String>,
-    /// First size of the terminal.
+    /// The initial size of the terminal.
     pub console_size: Option<TerminalSize>,
-    /// Run an init as process 1 that reaps. `None`: the daemon's default.
+    /// Run an init as process 1 that reaps zombie processes. `None` selects the daemon's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub init: Option<bool>,
     pub log: LogConfig,
@@ -362,7 +362,8 @@ pub struct HostConfig {
     pub masked_paths: Option<Vec<String>>,
     /// Read-only paths; `None`: the default ones.
     pub readonly_paths: Option<Vec<String>>,
-    /// `None` in a request: the daemon's default.
+    /// Whether other containers may join the IPC namespace. In a request, `None` selects the
+    /// daemon's default.
     pub ipc_sharing: Option<IpcSharing>,
     /// Annotations for the OCI configuration, where hooks read them.
     pub annotations: BTreeMap<String, String>,
@@ -376,14 +377,14 @@ pub struct HostConfig {
     /// The driver for volumes in the short form; empty: `local`.
     pub volume_driver: String,
     pub umask: Option<u32>,
-    /// Keep the host's users although the daemon remaps them.
+    /// Use the host's user namespace even if the daemon remaps users.
     pub userns_host: bool,
     /// Set by the engine at creation, from the daemon's `userns-remap`.
     pub id_map: Option<shoal_runtime::IdMap>,
-    /// The daemon has made the sources of all binds for this container, so they are remapped like
-    /// volumes. No client can set it.
+    /// Whether the daemon created the sources of all of this container's bind mounts. If so, their
+    /// owners are remapped like those of volumes. Clients can't set this field.
     pub owns_binds: bool,
-    /// The client's name for our runtime.
+    /// The name that the client used for Shoal's runtime.
     pub runtime: String,
     /// Empty or `default`, which mean the same.
     pub isolation: String,
@@ -406,16 +407,16 @@ impl ContainerConfig {
     }
 }
 
-/// Until when a container may run without a renewal. The shim [stops
-/// it](shoal_model::primitives::fencing) even if no daemon runs.
+/// The deadline until which a container may run without a lease renewal. The shim
+/// [stops it](shoal_model::primitives::fencing) even if no daemon runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Fencing {
     /// Nanoseconds of CLOCK_BOOTTIME.
     pub deadline_boottime_ns: u64,
 }
 
-/// The configuration that a user requests. In [`crate::ContainerInfo`], the result of merging in
-/// the image's settings.
+/// The configuration that a user requests. In [`crate::ContainerInfo`], the image's settings have
+/// been merged into it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ContainerConfig {
@@ -434,79 +435,81 @@ pub struct ContainerConfig {
     pub attach_stderr: bool,
     pub tty: bool,
     pub open_stdin: bool,
-    /// Close standard input when the first attached client goes.
+    /// Close standard input when the first attached client disconnects.
     pub stdin_once: bool,
-    /// `KEY=value`; `KEY` alone removes it.
+    /// Environment variables as `KEY=value`. A `KEY` without a value removes that variable.
     pub env: Vec<String>,
-    /// Variables from secrets, which replace those of [`Self::env`]. No request of the API can set
-    /// them.
+    /// Environment variables from secrets, which override those in [`Self::env`]. API requests
+    /// can't set them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub secret_env: Vec<shoal_runtime::SecretVariable>,
-    /// Command; `None`: the image's, unless the entrypoint is given.
+    /// The command. `None` selects the image's command, unless an entrypoint is given.
     pub cmd: Option<Vec<String>>,
-    /// Entrypoint; `None`: the image's. An empty one removes it; `[""]` removes the image's command
-    /// too.
+    /// The entrypoint. `None` selects the image's entrypoint. An empty list removes the image's
+    /// entrypoint, and `[""]` removes the image's command too.
     pub entrypoint: Option<Vec<String>>,
     /// Working directory; empty: the image's.
     pub working_dir: String,
     pub labels: Labels,
     /// Targets of anonymous volumes.
     pub volumes: BTreeSet<String>,
-    /// The anonymous volumes of an earlier container that take the place of new ones: their names,
-    /// by their targets. No request of the API can set them.
+    /// An earlier container's anonymous volumes, which are reused instead of creating new ones. The
+    /// map goes from mount target to volume name. API requests can't set this field.
     #[serde(skip)]
     pub kept_volumes: BTreeMap<String, String>,
     /// Ports that the image or the user declares.
     pub exposed_ports: BTreeSet<ContainerPort>,
     /// Health check; `None`: the image's.
     pub healthcheck: Option<Healthcheck>,
-    /// Runs a health check of the form `CMD-SHELL`; empty: `/bin/sh -c`.
+    /// The shell that runs a `CMD-SHELL` health check. An empty list means `/bin/sh -c`.
     pub shell: Vec<String>,
-    /// Build instructions for an image that is committed from it.
+    /// The ONBUILD instructions for an image that is committed from this container.
     pub on_build: Vec<String>,
-    /// Signal that asks it to stop; empty: the image's or SIGTERM.
+    /// The signal that asks the container to stop. If it is empty, the image's stop signal or else
+    /// SIGTERM is used.
     pub stop_signal: String,
-    /// Seconds between the stop signal and SIGKILL; `None`: 10; -1: for ever.
+    /// Seconds between the stop signal and SIGKILL. `None` means 10, and -1 means no limit.
     pub stop_timeout_s: Option<i64>,
     /// No network at all.
     pub network_disabled: bool,
-    /// The container's addresses in networks of the cluster, given out by the managers, for tasks.
-    /// With any, the container is in these networks and not on the default bridge.
+    /// For a task, the container's addresses in cluster networks, as allocated by the managers. If
+    /// there are any, the container is attached to these networks instead of the default bridge.
     pub endpoints: Vec<Endpoint>,
-    /// Further names for the addresses of `endpoints` in the container's own /etc/hosts. No request
-    /// of the API can set them.
+    /// Additional host names for the addresses of `endpoints`, written to the container's own
+    /// /etc/hosts. API requests can't set them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub own_names: Vec<(std::net::IpAddr, String)>,
-    /// The network among those of `endpoints` that the API does not list. No request of the API can
-    /// set it.
+    /// The network in `endpoints` that the API hides from its listings. API requests can't set this
+    /// field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unlisted_network: Option<shoal_model::NetworkId>,
     /// The networks that the container names explicitly. [`Self::network_requests`] adds the one
     /// that its network mode implies.
     pub networks: Vec<NetworkRequest>,
-    /// Mode `bridge` implies nothing: the container has left that network, or it is among
-    /// `networks`.
+    /// Whether the network mode `bridge` no longer implies the default bridge. That is the case if
+    /// the container has left that network, or if `networks` already contains it.
     pub off_default_bridge: bool,
     /// Whether the container has the mode `none`, but has left that network and may join others.
     pub off_none: bool,
-    /// The hardware address that a request asks for in the container's first network.
+    /// The requested MAC address for the container's first network.
     #[serde(skip)]
     pub mac: Option<Mac>,
-    /// How the host runs it.
+    /// The settings for how the host runs the container.
     pub host: HostConfig,
-    /// Killed at a deadline that must be renewed; for tasks with `--on-partition stop`.
+    /// If set, the container is killed at a deadline unless the deadline is renewed. This is used
+    /// for tasks with `--on-partition stop`.
     pub fencing: Option<Fencing>,
     pub owner: Owner,
-    /// Whether the container runs a step of a build, whoever has asked for that build. No request
-    /// of the API can set this.
+    /// Whether the container runs a build step, regardless of who requested the build. API requests
+    /// can't set this field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_build_step: bool,
-    /// The agent gives its name and its volumes to a new container when it ends, so it must never
-    /// run again. No request of the API can set this.
+    /// Whether the container must never run a second time, because the agent gives its name and its
+    /// volumes to a new container when it exits. API requests can't set this field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub runs_once: bool,
-    /// A client starts the container, and it stops when no client is attached. No request of the
-    /// API can set this.
+    /// Whether the container is started by a client, and stops when no client is attached. API
+    /// requests can't set this field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ends_with_client: bool,
 }

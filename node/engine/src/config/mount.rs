@@ -19,7 +19,8 @@ pub struct ContainerMount {
 pub enum MountSource {
     /// A bind, a volume or a tmpfs.
     Common(MountKind),
-    /// The files of an image, by name or id. Read-only, unless they are a project's files.
+    /// The files of an image, given by name or id. They are read-only, unless the image is an
+    /// uploaded bind mount.
     Image(String),
 }
 

@@ -15,7 +15,8 @@ pub struct AddressPool {
     pub size: u8,
 }
 
-/// Settings of the local networks. The engine checks them against each other when it starts.
+/// Settings of the local networks. The engine checks at startup that they are consistent with each
+/// other.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NetworkOptions {
     /// An existing bridge to use as the default one, or `none` for no default bridge.
@@ -23,7 +24,7 @@ pub struct NetworkOptions {
     /// The default bridge's own address, with its prefix.
     pub bip: Option<Ipv4Net>,
     pub bip6: Option<Ipv6Net>,
-    /// The part of the default bridge's subnet that containers get.
+    /// The range within the default bridge's subnet from which container addresses are allocated.
     pub fixed_cidr: Option<Ipv4Net>,
     pub fixed_cidr_v6: Option<Ipv6Net>,
     /// The default bridge has IPv6.
@@ -45,11 +46,11 @@ pub struct NetworkOptions {
     pub host_gateway_ips: Vec<IpAddr>,
     /// Containers on the default bridge reach each other without a link.
     pub icc: bool,
-    /// Where the default bridge publishes ports that name no address.
+    /// The host address on which the default bridge publishes ports that specify no address.
     pub ip: IpAddr,
-    /// Turn the host's forwarding on.
+    /// Enable IP forwarding on the host.
     pub ip_forward: bool,
-    /// Masquerade what leaves the default bridge.
+    /// Masquerade outbound traffic from the default bridge.
     pub ip_masq: bool,
     /// Filter and masquerade IPv4.
     pub iptables: bool,
@@ -63,9 +64,9 @@ pub struct NetworkOptions {
     pub userland_proxy: bool,
     /// Let the traffic of containers and of other nodes through the host's firewall.
     pub manage_firewall: bool,
-    /// Published ports answer whatever the input rules of the host's firewall say.
+    /// Published ports are reachable regardless of the input rules of the host's firewall.
     pub open_published_ports: bool,
-    /// Call the default bridge `docker0` unless somebody else uses that link.
+    /// Name the default bridge `docker0`, unless another program uses that interface.
     pub prefer_docker0: bool,
 }
 

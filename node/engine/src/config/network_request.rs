@@ -12,14 +12,15 @@ pub(crate) const DEFAULT_NETWORK: &str = "bridge";
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkRequest {
-    /// Name or id. The engine turns that of a local network into its name.
+    /// The network's name or id. For a local network, the engine replaces an id with the name.
     pub network: String,
     pub ipv4: Option<Ipv4Addr>,
     pub aliases: Vec<String>,
-    /// Set by the engine; `None`: a network of the cluster. Once that id is gone, the name counts.
+    /// The local network's id, set by the engine, or `None` for a cluster network. If no network
+    /// has this id any more, the name is used.
     pub local_id: Option<String>,
     pub ipv6: Option<Ipv6Addr>,
-    /// Addresses from an earlier inspection, taken if they are free.
+    /// Addresses from earlier `inspect` output. They are used if they are free.
     pub preferred: Vec<IpAddr>,
     pub link_local: Vec<IpAddr>,
     pub mac: Option<Mac>,
@@ -35,7 +36,8 @@ pub struct NetworkRequest {
 pub struct Link {
     pub name: String,
     pub alias: String,
-    /// Set by the engine. Once that container is gone, the name counts.
+    /// The linked container's id, set by the engine. If that container has been removed, the name
+    /// is used.
     pub id: Option<ContainerId>,
 }
 
@@ -66,15 +68,15 @@ impl NetworkRequest {
         })
     }
 
-    /// Each sysctl as a path below /proc/sys/net with its value; or the first that is not one of
-    /// the interface.
+    /// Returns each sysctl as a path below /proc/sys/net with its value. Fails on the first sysctl
+    /// that does not belong to the interface.
     pub(crate) fn sysctls(&self, interface: &str) -> Result<Vec<(String, String)>, InvalidSysctl> {
         endpoint_sysctls(&self.driver_options, interface)
     }
 }
 
 impl Link {
-    /// Reads `NAME`, `NAME:ALIAS`, or `/NAME:/PARENT/ALIAS` as an inspection has it.
+    /// Parses `NAME`, `NAME:ALIAS`, or the form `/NAME:/PARENT/ALIAS` that `inspect` shows.
     pub fn parse(text: &str) -> Self {
         let (name, alias) = text.split_once(':').unwrap_or((text, text));
         let last = |path: &str| path.rsplit('/').next().unwrap_or_default().to_owned();

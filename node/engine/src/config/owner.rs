@@ -1,10 +1,11 @@
-//! Whose a container is. Images and clients set labels, so no decision rests on those.
+//! The owner of a container. Labels are never used to determine it, because images and clients can
+//! set labels.
 
 use serde::{Deserialize, Serialize};
 use shoal_model::TaskId;
 
-/// Who made a container. It is part of the container's record, and no request of the API can set
-/// it.
+/// Who created a container. The owner is stored in the container's record, and API requests can't
+/// set it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub enum Owner {
     /// A client of the API, or a build.

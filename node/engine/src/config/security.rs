@@ -51,7 +51,7 @@ impl<'a> Security<'a> {
         Ok(security)
     }
 
-    /// Checks a profile of the user's. Returns the warnings.
+    /// Validates a user-supplied profile, and returns any warnings.
     pub(crate) fn admit(&self, capabilities: &[Capability]) -> Result<Vec<String>> {
         if !self.seccomp.is_empty() {
             self.seccomp(capabilities)?;
@@ -65,7 +65,8 @@ impl<'a> Security<'a> {
         Ok(warnings.into_iter().flatten().map(str::to_owned).collect())
     }
 
-    /// A privileged container has a filter only if it names one.
+    /// Returns the seccomp filter. A privileged container has a filter only if it specifies a
+    /// profile explicitly.
     pub(crate) fn seccomp(&self, capabilities: &[Capability]) -> Result<Option<LinuxSeccomp>> {
         match self.seccomp {
             "unconfined" => Ok(None),

@@ -39,9 +39,9 @@ const EXIT_KILLED: i32 = 128 + libc::SIGKILL;
 
 const WAIT_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// A container with `--rm` is there for at least this long after its start, unless a client has
-/// stopped it or waited for it. SDKs ask for its log and exit code only after the start has
-/// returned, and rely on Docker being slower than they are.
+/// A container with `--rm` is kept for at least this long after its start, unless a client has
+/// stopped it or waited for it. SDKs request the log and the exit code only after the start call
+/// has returned, and rely on Docker being too slow to have removed the container by then.
 const AUTO_REMOVE_AFTER_MIN: Duration = Duration::from_millis(500);
 
 /// One container.
@@ -123,7 +123,7 @@ impl ContainerActor {
         (actor, snapshots, has_ended)
     }
 
-    /// `Created` or `Exited`, whichever the container is when it does not run.
+    /// Returns the container's state for when it is not running: `Created` or `Exited`.
     pub(super) fn stopped_state(&self) -> State {
         State::stopped(self.stored.started_at.is_some())
     }
@@ -134,14 +134,14 @@ impl ContainerActor {
         StateRecord { phase, ..self.stored.clone() }
     }
 
-    /// Returns the work of writing the present state to disk.
+    /// Returns a future that writes the current state to disk.
     pub(super) fn save(&self, durability: Durability) -> impl Future<Output = Result<()>> + use<> {
         let dir = self.dir.clone();
         let state = self.state_record();
         blocking("state record", move || dir.write_state(&state, durability))
     }
 
-    /// Makes the present state visible.
+    /// Publishes the current state to observers.
     pub(crate) fn publish(&mut self) {
         self.stored.decides_boot = self.record.restart_policy() != RestartPolicy::No;
         let before = self.publisher.send_replace(self.snapshot());
@@ -182,7 +182,8 @@ impl ContainerActor {
         }
     }
 
-    /// Publishes each loss and return of control, until the run's shim handle is dropped.
+    /// Publishes the state each time the engine loses or regains control of the container's shim,
+    /// until the run's shim handle is dropped.
     fn follow_faults(&self, mut changes: watch::Receiver<Option<String>>, ctx: &mut Context<Self>) {
         if let Some(err) = fault(&self.record, &self.state) {
             tracing::error!(container_id = %self.record.id, err, "a container can't be controlled");
@@ -206,7 +207,8 @@ impl ContainerActor {
         ctx.wait(crate::event::bus::publish(&self.env.events, event).into_actor(self));
     }
 
-    /// Takes over a run that has begun: watches for its end, probes its health, and announces it.
+    /// Takes over a run that has started: watches for its exit, starts its health checks, and
+    /// publishes the start.
     pub(crate) fn started_run(
         &mut self,
         started: Started,
@@ -289,7 +291,7 @@ impl ContainerActor {
         run.memory_watch = Some(task.abort_handle());
     }
 
-    /// Records a kill, and returns its event. `None` if the counts show no new one.
+    /// Records an OOM kill, and returns its event. Returns `None` if the counters show no new kill.
     fn note_kill(&mut self, counts: Option<KillCounts>, at: Timestamp) -> Option<Event> {
         let known = self.stored.kill_counts();
         let shortage = match counts {
@@ -350,7 +352,8 @@ impl ContainerActor {
         }
         self.stored.exit_code = ended.code;
         self.stored.oom_killed = ended.oom_killed || self.stored.last_kill.is_some();
-        // A server that exits with 0 because it was asked to has not completed any work.
+        // A server that exits with code 0 because it was asked to stop has not completed its work,
+        // so the run counts as interrupted.
         let has_obeyed =
             self.record.config.runs_once && self.stored.stopped_by_user && ended.code == 0;
         self.stored.interrupted = has_obeyed
@@ -384,8 +387,9 @@ impl ContainerActor {
             };
             let teardown = start::teardown(&env, &record, run.shim, &lease);
             if lease.asked {
-                // The teardown comes before the exit is recorded, because after a crash, addresses
-                // go back to the managers only if the record says that the container runs.
+                // The teardown happens before the exit is recorded. After a crash, addresses are
+                // returned to the managers only if the record still says that the container is
+                // running.
                 teardown.await;
                 recording.await;
             } else if has_finished {
@@ -448,8 +452,7 @@ impl ContainerActor {
         ctx.wait(removal.into_actor(self).map(|removed, actor, ctx| actor.removed(removed, ctx)));
     }
 
-    /// Runs the removal on the daemon's runtime, so that a client that goes away does not stop it
-    /// half-way.
+    /// Runs the removal on the daemon's runtime, so that a client disconnect does not interrupt it.
     pub(super) fn begin_removal(
         &mut self,
         volumes: bool,
@@ -482,7 +485,8 @@ impl ContainerActor {
         }
     }
 
-    /// `ran` is the length of the last run, which decides the pause.
+    /// Schedules a restart. `ran` is the duration of the last run, which determines the backoff
+    /// delay.
     fn schedule_restart(&mut self, ran: Duration, ctx: &mut Context<Self>) {
         let timer = ctx.run_later(self.backoff.after(ran), Self::restart_by_policy);
         self.state = State::Restarting(timer);
@@ -516,8 +520,8 @@ impl ContainerActor {
         code
     }
 
-    /// Runs the steps of a start on the daemon's runtime: a client that goes away does not stop
-    /// them half-way.
+    /// Runs the start steps on the daemon's runtime, so that a client disconnect does not interrupt
+    /// them.
     pub(crate) fn begin_start(&mut self) -> impl Future<Output = Result<Started>> + use<> {
         self.state = self.stopped_state();
         let input = start::StartInput {
@@ -564,8 +568,8 @@ async fn record_exit(
     }
 }
 
-/// A container counts as running until its processes are known to be gone: its successor would
-/// share its volumes.
+/// Waits for the run to end. A container counts as running until its processes are known to be
+/// gone, because its replacement would otherwise share volumes with them.
 async fn wait_for_end(
     shim: ShimHandle,
     id: shoal_model::ContainerId,
@@ -605,7 +609,7 @@ impl Handler<Killed> for ContainerActor {
             && let Some(event) = self.note_kill(Some(message.counts), crate::clock::now())
         {
             self.publish_with(vec![event], ctx);
-            // If this fails, the next daemon only reports the kill once more.
+            // If saving fails, the only effect is that the next daemon reports the kill again.
             ctx.wait(self.save(Durability::Cached).into_actor(self).map(|_, _, _| ()));
         }
     }
@@ -616,9 +620,9 @@ impl Handler<GiveWay> for ContainerActor {
 
     fn handle(&mut self, GiveWay { pid }: GiveWay, ctx: &mut Self::Context) {
         use nix::sys::signal::{Signal, kill};
-        // The time is taken first, so that it is not later than the exit which follows.
+        // The timestamp is taken before the kill, so that it is not later than the resulting exit.
         let killed = MemoryKill { at: crate::clock::now(), shortage: Shortage::Server };
-        // A pid that is not known is zero, which `kill` would take for the daemon's own group.
+        // An unknown pid is zero, which `kill` would interpret as the daemon's own process group.
         if self.state.run().is_some()
             && pid > 0
             && kill(nix::unistd::Pid::from_raw(pid), Signal::SIGKILL).is_ok()
@@ -671,7 +675,7 @@ impl Handler<GetProbeSite> for ContainerActor {
     }
 }
 
-/// Why the container can only be killed and removed, and what the user can do.
+/// If the container can only be killed and removed, returns the reason and what the user can do.
 pub(super) fn fault(record: &ContainerRecord, state: &State) -> Option<String> {
     let unreadable = record.unreadable.clone();
     let Some(run) = state.run() else {

@@ -1,8 +1,9 @@
-//! Containers that their restart policy wants when the engine starts.
+//! Starts containers according to their restart policy when the engine starts.
 //!
-//! After a reboot the machine may be up long before its cluster or a volume plugin is. A start that
-//! fails only for lack of these is retried until it succeeds or a user intervenes. Meanwhile the
-//! container is *restarting*, and can be stopped or removed like any other that awaits a restart.
+//! After a reboot, the machine may be up long before its cluster or a volume plugin is. A start
+//! that fails only because one of these is unavailable is retried until it succeeds or a user
+//! intervenes. Meanwhile the container is *restarting*, and can be stopped or removed like any
+//! other container that awaits a restart.
 
 use super::actor::ContainerActor;
 use super::connect::linked_container;
@@ -47,8 +48,8 @@ impl ContainerActor {
         }
     }
 
-    /// Waits for the cluster's networks, if it needs them, without blocking access to the
-    /// container.
+    /// Schedules a start after `pause`. If the container needs cluster networks, this also waits
+    /// for them, without blocking access to the container.
     fn start_after(&mut self, pause: Duration, ctx: &mut Context<Self>) {
         let env = Arc::clone(&self.env);
         let record = Arc::clone(&self.record);

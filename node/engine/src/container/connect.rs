@@ -1,5 +1,5 @@
-//! The network of a container that starts or ends, as far as it involves other containers and
-//! listeners.
+//! Network setup and teardown for a container that starts or exits, where it involves other
+//! containers and event listeners.
 
 use super::directory::{Peer, Rewire};
 use super::env::Env;
@@ -26,7 +26,7 @@ pub(crate) fn wiring<'a>(env: &'a Env, record: &'a ContainerRecord) -> Wiring<'a
     }
 }
 
-/// Finds the networks and the linked containers of a new one.
+/// Resolves the networks and the linked containers of a new container.
 pub(super) async fn settle(env: &Env, config: &mut ContainerConfig) -> Result<()> {
     request::settle(&env.networks, &env.overlay, config)?;
     for link in &mut config.host.links {
@@ -62,8 +62,9 @@ pub(super) async fn warnings(env: &Env, config: &ContainerConfig) -> Vec<String>
     warnings
 }
 
-/// Makes the namespace and gets the addresses; connects nothing yet. After an error, `lease` holds
-/// what to release. The path of another container's namespace is valid while `held` exists.
+/// Creates the network namespace and allocates the addresses, but connects nothing yet. After an
+/// error, `lease` contains the resources to release. A path to another container's namespace is
+/// valid only while `held` exists.
 pub(super) async fn make_network(
     env: &Env,
     record: &ContainerRecord,
@@ -88,8 +89,8 @@ pub(super) async fn make_network(
     Ok(NetworkNamespace::Path(path))
 }
 
-/// The container `name`, whose network the container of `record` joins. It must be another one, and
-/// run.
+/// Finds the container `name`, whose network the container of `record` joins. It must be a
+/// different container, and must be running.
 pub(super) async fn network_owner(
     env: &Env,
     record: &ContainerRecord,
@@ -109,7 +110,8 @@ pub(super) async fn network_owner(
     }
 }
 
-/// The other ends of its links. At a start, all of them must run on the default bridge.
+/// Returns the containers that this container links to. When it starts, all of them must be running
+/// on the default bridge.
 pub(super) async fn links(
     env: &Env,
     record: &ContainerRecord,
@@ -149,14 +151,15 @@ pub(super) async fn linked_container(env: &Env, link: &Link) -> Result<Peer> {
     {
         return Ok(entry);
     }
-    // The error is reported as an invalid link, because clients take "not found" for a missing
-    // image, and pull it.
+    // The error is reported as an invalid link, because clients interpret "not found" as a missing
+    // image, and try to pull the image.
     env.find_container(&link.name).await.map_err(|err| {
         EngineError::invalid("link", format!("could not get container for {}: {err}", link.name))
     })
 }
 
-/// Lets the containers that link to this one follow its published state.
+/// Notifies the containers that link to this one, so that they update their links from its
+/// published state.
 pub(super) fn notify_linked(env: &Arc<Env>, id: ContainerId) {
     for parent in env.networks.linked_to(id) {
         let shared = Arc::clone(env);
@@ -171,7 +174,8 @@ pub(super) fn notify_linked(env: &Arc<Env>, id: ContainerId) {
     }
 }
 
-/// [`Wiring::apply`]. The network knows the owner of a port by id only; users want the name too.
+/// Calls [`Wiring::apply`], and adds the name of a port's owner to errors, because the network
+/// knows the owner only by id.
 pub(super) async fn apply(
     env: &Env,
     record: &ContainerRecord,

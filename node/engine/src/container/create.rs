@@ -1,5 +1,5 @@
-//! Making a container: everything that is wrong with a request is found here, and nothing half-made
-//! stays.
+//! Creates a container. All validation of a request happens here, and a failed creation leaves
+//! nothing behind.
 
 use super::actor::ContainerParts;
 use super::directory::Peer;
@@ -101,25 +101,26 @@ fn host_name() -> Result<String> {
     Ok(name.to_string_lossy().into_owned())
 }
 
-/// The network mode, and the requests that come with it.
+/// Resolves the network mode, and the network requests that it implies.
 async fn network_mode(env: &Arc<Env>, config: &mut ContainerConfig) -> Result<NetworkMode> {
     super::connect::settle(env, config).await?;
     let mode = resolve_network(env, &config.host.network_mode).await?;
     if mode == NetworkMode::Host && config.hostname.is_empty() {
-        // As in Docker: in the host's network a program is known by the host's name.
+        // As in Docker, a container on the host network uses the host's name.
         config.hostname = host_name()?;
     }
     Ok(mode)
 }
 
-/// Removes the volumes of a container that came to nothing.
+/// Removes the volumes of a container whose creation failed.
 async fn undo(env: &Env, id: ContainerId, made_volumes: Vec<String>) {
     let hidden = hidden_dir(&env.containers_dir, id);
     env.sources.forget(id);
     let undone = async {
         env.volumes.send(UnuseVolumes(id)).await?;
         for name in made_volumes {
-            // Only the record goes: a plugin's volume may have had data before.
+            // Only the volume's record is removed, because a plugin's volume may have contained
+            // data before.
             match env.volumes.send(By(RemoveVolume(name), None)).await? {
                 // Another container has started using the new named volume in the meantime.
                 Ok(()) | Err(EngineError::Conflict { .. }) => {}
@@ -205,7 +206,7 @@ fn check(config: &ContainerConfig) -> Result<()> {
 /// The longest host name that the kernel accepts.
 const HOSTNAME_BYTES_MAX: usize = 64;
 
-/// Docker's shortest time in a health check. Zero means the default.
+/// Docker's minimum for the durations in a health check. A value of zero selects the default.
 const HEALTH_TIME_MIN_NS: u64 = 1_000_000;
 
 fn check_health(config: &ContainerConfig) -> Result<()> {
@@ -238,7 +239,7 @@ fn check_sysctl(key: &str, host: &HostConfig) -> Result<()> {
     Err(refused(format!("`{key}` is not allowed in the host's {shared} namespace")))
 }
 
-/// Settings that exclude each other.
+/// Rejects settings that are mutually exclusive.
 fn check_conflicts(config: &ContainerConfig) -> Result<()> {
     let host = &config.host;
     if host.uts_mode == NamespaceMode::Host && !config.hostname.is_empty() {
@@ -276,8 +277,9 @@ fn check_conflicts(config: &ContainerConfig) -> Result<()> {
     Ok(())
 }
 
-/// A container in another one's network exposes no ports. Those of its image are no error, because
-/// `inspect` shows them, and what it shows can be sent to `create` again.
+/// Rejects exposed ports on a container that joins another container's network. Ports that the
+/// image exposes are accepted, because `inspect` shows them, and its output may be sent to `create`
+/// again.
 fn check_exposed_ports(config: &ContainerConfig, image: &Image) -> Result<()> {
     // A container with port bindings passes here, because another check refuses those with a more
     // specific error.
@@ -294,8 +296,8 @@ fn check_exposed_ports(config: &ContainerConfig, image: &Image) -> Result<()> {
     ))
 }
 
-/// Finds a container that the configuration names. A missing one is not reported as "not found",
-/// because clients take that for a missing image, and pull it.
+/// Finds a container that the configuration refers to. A missing container is not reported as "not
+/// found", because clients interpret that as a missing image, and try to pull the image.
 async fn other_container(env: &Env, field: &str, name: &str) -> Result<Peer> {
     let found = env.find_container(name).await;
     found.map_err(|err| match err {
@@ -304,8 +306,8 @@ async fn other_container(env: &Env, field: &str, name: &str) -> Result<Peer> {
     })
 }
 
-/// The id of the container whose network is joined. If there is none yet, the name stays, and each
-/// start looks for it.
+/// Returns the id of the container whose network is joined. If that container doesn't exist yet,
+/// the name is kept, and is resolved at each start.
 async fn joined_container(env: &Env, name: &str) -> Result<String> {
     if name.is_empty() {
         return Err(EngineError::invalid(
@@ -339,8 +341,8 @@ async fn resolve_namespaces(env: &Env, host: &mut HostConfig) -> Result<()> {
     Ok(())
 }
 
-/// The mounts of `--volumes-from` containers. An anonymous volume goes with the last container that
-/// has it.
+/// Returns the mounts inherited from `--volumes-from` containers. An anonymous volume is removed
+/// with the last container that uses it.
 async fn inherited_mounts(env: &Env, config: &ContainerConfig) -> Result<Vec<MountPoint>> {
     let mut inherited = Vec::new();
     for text in &config.host.volumes_from {
@@ -378,7 +380,8 @@ async fn reuse_kept_volumes(
     Ok(())
 }
 
-/// Finds the source of every mount, and keeps it from being removed. `made` names the new volumes.
+/// Resolves the source of every mount, and protects it from removal. The names of newly created
+/// volumes are added to `made`.
 async fn mount_points(
     env: &Env,
     id: ContainerId,
@@ -428,8 +431,9 @@ async fn mount_points(
     Ok(points)
 }
 
-/// Notes an anonymous volume before it is made: should the engine die before the container is
-/// visible, the next one removes it with the container's hidden directory.
+/// Records an anonymous volume before it is created. If the engine dies before the container
+/// becomes visible, the next engine removes the volume together with the container's hidden
+/// directory.
 async fn note_volume(env: &Env, id: ContainerId, name: &str) -> Result<()> {
     let path = hidden_dir(&env.containers_dir, id).join(VOLUME_NOTES).join(name);
     blocking("volume note", move || {
@@ -440,7 +444,8 @@ async fn note_volume(env: &Env, id: ContainerId, name: &str) -> Result<()> {
     .await
 }
 
-/// The directory in a hidden container directory whose files are named as its anonymous volumes.
+/// A subdirectory of a hidden container directory. It contains one file named after each of the
+/// container's anonymous volumes.
 pub(crate) const VOLUME_NOTES: &str = "volumes";
 
 fn hidden_dir(containers: &Path, id: ContainerId) -> std::path::PathBuf {
@@ -477,8 +482,8 @@ async fn copy_up(env: &Arc<Env>, image: &Image, points: &[MountPoint]) -> Result
         .await
 }
 
-/// Settings that Docker takes, although they have no effect without networks of the container's
-/// own.
+/// Returns warnings about settings that Docker accepts, but that have no effect if the container
+/// has no networks of its own.
 fn warnings(config: &ContainerConfig) -> Vec<String> {
     let mut warnings = Vec::new();
     let mode = &config.host.network_mode;

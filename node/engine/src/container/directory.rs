@@ -1,7 +1,8 @@
 //! How a container finds the other containers of its engine.
 //!
-//! The supervisor creates the containers' actors and answers these messages. A container holds only
-//! recipients for them, so it depends neither on the supervisor nor on another container's actor.
+//! The supervisor creates the container actors and handles the messages defined here. A container
+//! holds only recipients for these messages, so it depends neither on the supervisor nor on another
+//! container's actor.
 
 use crate::actors::message;
 use crate::error::Result;
@@ -11,7 +12,7 @@ use shoal_model::ContainerId;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// The supervisor, as far as containers need it.
+/// The part of the supervisor's interface that containers need.
 pub(crate) struct Directory {
     pub(crate) find: Recipient<FindPeer>,
     pub(crate) forget: Recipient<Forget>,
@@ -37,8 +38,8 @@ pub(crate) struct Snapshot {
     pub(crate) info: Arc<ContainerInfo>,
     /// Runs that have ended since the engine started.
     pub(crate) exits: u64,
-    /// The exit code of the last run that ended. The next run may have begun before a waiting
-    /// client looks.
+    /// The exit code of the last finished run. It is kept because the next run may have begun
+    /// before a waiting client reads it.
     pub(crate) last_exit_code: i32,
     /// Whether the container has been removed.
     pub(crate) gone: bool,
@@ -54,7 +55,7 @@ pub(crate) struct Snapshot {
 pub(crate) struct FindPeer(pub(crate) String);
 message!(FindPeer => Result<Peer>);
 
-/// Frees the id and the name of a container whose directory is gone.
+/// Releases the id and the name of a container whose directory has been removed.
 pub(crate) struct Forget(pub(crate) ContainerId);
 message!(Forget => ());
 

@@ -24,13 +24,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
-/// Images whose account files are remembered.
+/// The maximum number of images whose account files are cached.
 const ACCOUNTS_CACHED_MAX: usize = 64;
 
 /// Shared by all actors.
 pub(crate) struct Env {
     pub(crate) options: EngineOptions,
-    /// The daemon's runtime: long work runs there, arbiters only coordinate.
+    /// The daemon's runtime. Long-running work is spawned on it, and the arbiters only coordinate.
     pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) images: ImageStore,
     pub(crate) networks: Networks,
@@ -87,7 +87,7 @@ impl Env {
         bus::publish(&self.events, event).await;
     }
 
-    /// The image with that id; containers keep theirs by a lease.
+    /// Returns the image with this id. A container's image is protected from removal by a lease.
     pub(crate) fn image(&self, id: &str) -> Result<Image> {
         self.images.resolve(id).map_err(|err| EngineError::NoSuch {
             object: "image",
@@ -126,8 +126,8 @@ impl Env {
         accounts.resolve(user, &record.config.host.group_add)
     }
 
-    /// The account files of a container. The image's are cached; if the container has written below
-    /// /etc, they are reread each time.
+    /// Returns a container's account files. The image's files are cached. If the container has
+    /// written below /etc, the files are reread on every call.
     pub(crate) async fn accounts(&self, image_id: &str, layers: Layers) -> Result<Arc<Accounts>> {
         let wrote_etc = layers
             .upper

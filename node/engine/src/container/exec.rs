@@ -23,7 +23,8 @@ use shoal_runtime::{ExecHandle, ExecSpec, ExecStdio, ShimError};
 use std::sync::Arc;
 use tokio::sync::{Mutex, oneshot};
 
-/// As in Docker's events: a space follows the program, even without arguments.
+/// Formats the command line as in Docker's events: a space follows the program even if it has no
+/// arguments.
 fn command_line(config: &ExecConfig) -> String {
     config.cmd.join(" ") + if config.cmd.len() == 1 { " " } else { "" }
 }
@@ -266,7 +267,7 @@ impl ContainerActor {
     }
 }
 
-/// Records the execs for the next engine, and lets go of the running ones.
+/// Records the execs for the next engine, and hands over the running ones.
 pub(crate) struct ReleaseExecs;
 message!(ReleaseExecs => Vec<KeptExec>);
 
@@ -307,7 +308,7 @@ impl Handler<ExecStarted> for ContainerActor {
     fn handle(&mut self, message: ExecStarted, _: &mut Self::Context) {
         let ExecStarted { id, pid, process } = message;
         if let Ok(exec) = self.execs.get(&id) {
-            // A client may have sent another size during the start.
+            // A client may have resized the terminal while the exec was starting.
             if let (Some(master), Some(size)) = (&process.terminal, exec.config.console_size)
                 && let Err(err) = master.resize(size.width, size.height)
             {
@@ -333,7 +334,7 @@ impl Handler<ExecEnded> for ContainerActor {
     }
 }
 
-/// Gives the reason for which execs are about to be killed.
+/// Records the reason why execs are about to be killed.
 pub(crate) struct ExplainExecKill(pub(crate) &'static str);
 message!(ExplainExecKill => Result<()>);
 
@@ -346,7 +347,7 @@ impl Handler<ExplainExecKill> for ContainerActor {
     }
 }
 
-/// Asks why the node or its kernel has killed something in a task since an exec began.
+/// Queries why the node or its kernel has killed a process in a task since an exec began.
 struct WhyKilled {
     since: Timestamp,
 }
@@ -366,8 +367,8 @@ impl Handler<WhyKilled> for ContainerActor {
         }
         let noted = self.stored.last_kill.map(|(kill, _)| kill).filter(|kill| kill.at >= since);
         let (dir, known) = (self.dir.clone(), self.stored.kill_counts());
-        // The counter of OOM kills is read directly, because its background watch may need some
-        // more seconds to notice the kill.
+        // The OOM kill counter is read directly, because the background watcher may take a few more
+        // seconds to notice the kill.
         let read = move || kills::open_counter(&dir, known)?.read().shortage_since(known);
         Box::pin(async move {
             let fresh = shoal_spawn::spawn_blocking(read).await.ok().flatten();
@@ -409,7 +410,7 @@ impl Handler<InspectExec> for ContainerActor {
     }
 }
 
-/// The size of an exec's terminal.
+/// Resizes an exec's terminal.
 pub(crate) struct ResizeExec {
     pub(crate) id: ExecId,
     pub(crate) size: TerminalSize,

@@ -1,5 +1,5 @@
-//! The output of an exec or a health check. It ends with the process, even if another process holds
-//! the pipes open.
+//! The output of an exec or a health check. The output ends when the process exits, even if another
+//! process holds the pipes open.
 
 use bytes::{Bytes, BytesMut};
 use nix::fcntl::{FcntlArg, fcntl};
@@ -10,8 +10,8 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 
 const READ_BYTES: usize = 32 << 10;
-/// The most bytes that are drained from a terminal after its process has exited. That is more than
-/// the kernel buffers for one.
+/// The maximum number of bytes drained from a terminal after its process has exited. This is more
+/// than the kernel buffers for a terminal.
 const TERMINAL_BYTES_MAX: usize = 1 << 20;
 
 /// Signals the exit of a process. The default value stands for a process that has already exited.
@@ -61,14 +61,16 @@ impl ExecPipe {
     }
 }
 
-/// Reads a terminal that has no client, or the program would block on it.
+/// Reads and discards the output of a terminal that has no client. Otherwise the program would
+/// block on its writes.
 pub(crate) fn discard(terminal: StreamFd, exited: Exited) {
     let mut pipe = ExecPipe::new(Some(terminal));
     shoal_spawn::spawn(async move { while pipe.next(&exited).await.is_some() {} });
 }
 
-/// Reads from the kernel directly, because tokio may not have seen the last write yet. The capacity
-/// is the limit, because a surviving process may write forever.
+/// Returns the output that is still buffered. It reads from the kernel directly, because tokio may
+/// not have seen the last write yet. The amount is limited to the buffer's capacity, because a
+/// surviving process may write forever.
 fn buffered(reader: &impl AsFd) -> Option<Bytes> {
     let capacity = fcntl(reader, FcntlArg::F_GETPIPE_SZ)
         .map_or(TERMINAL_BYTES_MAX, |bytes| bytes.unsigned_abs() as usize);

@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::{Mutex, oneshot};
 
-/// Exec instances of one container that are remembered; the oldest ended ones go first.
+/// The maximum number of exec instances remembered per container. The oldest finished ones are
+/// dropped first.
 const EXECS_KEPT_MAX: usize = 256;
 
 /// One exec instance.
@@ -28,7 +29,7 @@ pub(super) enum ExecPhase {
         pid: u32,
         process: Process,
     },
-    /// Runs in the care of `shoal streams`.
+    /// The exec is still running, and `shoal streams` has taken it over.
     Kept {
         pid: u32,
     },

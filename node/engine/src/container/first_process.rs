@@ -8,9 +8,9 @@ use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 
-/// An open `/proc/PID`. The engine learns of an end a little late, and by then the id may be that
-/// of a process on the host. An open directory never leads to a later process with the same id
-/// (proc(5)).
+/// An open `/proc/PID` directory. The engine learns of a process exit slightly late, and by then
+/// the pid may have been reused by a host process. An open directory never refers to a later
+/// process with the same pid (proc(5)).
 pub(super) struct FirstProcess(File);
 
 impl FirstProcess {

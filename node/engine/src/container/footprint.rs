@@ -1,4 +1,4 @@
-//! What a container has on the disk outside of its volumes. Everything here blocks.
+//! A container's disk usage outside of its volumes. All functions here do blocking I/O.
 
 use crate::container::record::ContainerDir;
 use crate::host::processes;
@@ -12,10 +12,10 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// How long the files of a layer are truncated before their removal begins.
+/// The time limit for truncating a layer's files before they are removed.
 const TRUNCATION_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// An amount of a file system.
+/// An amount of file system usage.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DiskAmount {
     pub bytes: u64,
@@ -41,7 +41,7 @@ pub struct FileUsage {
     pub current: DiskAmount,
 }
 
-/// The disk that one container takes.
+/// The disk usage of one container.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Footprint {
     /// The container's writable layer, the deleted files that it has open, and the mounts of a
@@ -56,8 +56,8 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    /// A file is fresh if it has changed within `lately`, and current within `just_now`. The count
-    /// ends after `time_max`.
+    /// Measures a container's disk usage. A file is fresh if it has changed within `lately`, and
+    /// current if it has changed within `just_now`. The measurement stops after `time_max`.
     pub fn of(
         info: &ContainerInfo,
         data_root: &Path,
@@ -102,7 +102,7 @@ impl Footprint {
 /// Empties the log of a container, which may go on writing to it.
 ///
 /// # Errors
-/// A file can't be changed.
+/// Fails if a log file can't be modified.
 pub fn empty_log(info: &ContainerInfo) -> io::Result<()> {
     for path in log_files(info) {
         let is_current = Some(&path) == info.log_path.as_ref();
@@ -134,7 +134,7 @@ fn truncate(path: &Path) -> io::Result<()> {
     fs::OpenOptions::new().write(true).custom_flags(libc::O_NOFOLLOW).open(path)?.set_len(0)
 }
 
-/// Returns whether it has seen everything within `time_max`.
+/// Walks the directory trees. Returns whether all files were visited within `time_max`.
 fn walk(
     mut directories: Vec<PathBuf>,
     time_max: Duration,
@@ -154,10 +154,11 @@ fn walk(
     true
 }
 
-/// The open files without a name that are on the disk of the container's layer.
+/// Returns the deleted files that are still open, and are on the same disk as the container's
+/// layer.
 fn deleted_files(info: &ContainerInfo) -> Option<Vec<Metadata>> {
-    // The disks are compared by size, because an overlayfs has its own device number, but reports
-    // the size of the disk below it.
+    // The disks are compared by size rather than by device number, because an overlayfs has its own
+    // device number but reports the size of the underlying disk.
     let size = |path: &Path| statvfs(path).ok().map(|disk| disk.blocks());
     let own = size(&info.upper_dir);
     let is_deleted = |link: &PathBuf| {
@@ -176,7 +177,7 @@ pub(crate) fn processes_of(info: &ContainerInfo) -> Option<Vec<processes::Proces
     Some(processes::list(cgroups.first()?, false))
 }
 
-/// The log and its rotated files, whose names begin with its own.
+/// Returns the log file and its rotated files, whose names start with the log file's name.
 fn log_files(info: &ContainerInfo) -> Vec<PathBuf> {
     let Some(log) = &info.log_path else { return Vec::new() };
     let start = log.as_os_str().as_encoded_bytes();

@@ -1,7 +1,8 @@
-//! Reports the containers that have reached a bound on processes, and frees processes when a few
-//! containers have taken all that they share with others.
+//! Reports the containers that have reached a process limit. It also kills a container to free pids
+//! when a few containers have exhausted a limit that they share with others.
 //!
-//! It reads files on its own thread, because a node without processes can start no other.
+//! Files are read directly on the watcher's thread, because a node that has run out of pids can't
+//! start another thread.
 
 use super::lifecycle::ExplainStop;
 use super::ranking;
@@ -18,14 +19,16 @@ use std::time::{Duration, Instant};
 
 const LOOK_PERIOD: Duration = Duration::from_secs(2);
 
-/// How often the containers are read while the node has so few processes that only a low
+/// The interval between container scans while the node has so few processes that only a low
 /// `--limit-pids` can have been reached.
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
 
-/// A container with less than this part of the node's processes is not the cause.
+/// A container with less than this fraction of the node's processes (one divided by this number) is
+/// not considered the cause.
 const SHARE_DIVISOR: u64 = 10;
 
-/// A container that has reached no new peak for this long is steady, and not the cause either.
+/// A container whose process count has reached no new peak for this long is considered steady, and
+/// so not the cause of a shortage.
 const STEADY_AFTER: Duration = Duration::from_secs(120);
 
 const KILL_REASON: &str = "killed because it took the last processes or threads that it shares \
@@ -34,11 +37,12 @@ const KILL_REASON: &str = "killed because it took the last processes or threads 
 /// What the last scan has found.
 #[derive(Default)]
 struct Known {
-    /// By container and first process, which together name one run.
+    /// The known runs, keyed by container id and the pid of the first process, which together
+    /// identify one run.
     runs: BTreeMap<(ContainerId, u32), Holder>,
-    /// The refused forks that were counted in the cgroup that the tasks without data share.
-    /// Depending on its version, the kernel counts a refused fork in the group that has forked, or
-    /// in the one whose bound was reached.
+    /// The number of refused forks counted in the cgroup that the tasks without data share.
+    /// Depending on its version, the kernel counts a refused fork either in the cgroup that forked,
+    /// or in the cgroup whose limit was reached.
     joint_refusals: u64,
 }
 
@@ -48,16 +52,17 @@ struct Holder {
     processes: u64,
     refusals: u64,
     is_at_own_bound: bool,
-    /// False for tasks with data, plain containers, and whatever has stated its own bound.
+    /// Whether the container may be killed to free pids. It is false for tasks with data, plain
+    /// containers, and any container that sets its own process limit.
     gives_way: bool,
     peak: Peak,
 }
 
-/// The most processes that a run has had. Of two peaks, the later or else the steeper is greater.
+/// The highest process count of a run. Peaks are ordered by time, and then by how much they rose.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Peak {
     at: Timestamp,
-    /// How far it is above the peak before it.
+    /// How many more processes this peak has than the previous peak.
     rise: u64,
     processes: u64,
 }
@@ -79,7 +84,7 @@ pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup, events:
     }
 }
 
-/// Brings `known` up to date, frees processes if need be, and returns what there is to report.
+/// Updates `known`, kills a container to free pids if necessary, and returns the events to report.
 async fn scan(entries: Vec<Entry>, node: &NodeGroup, known: &mut Known) -> Vec<Event> {
     let (before, now) = (std::mem::take(known), crate::clock::now());
     let joint = node.without_data();
@@ -118,7 +123,7 @@ fn refusal(info: &ContainerInfo, holder: Holder) -> Event {
 }
 
 /// Kills all processes of the container that `culprit` picks. If only some of its workers were
-/// killed, it would look healthy and not be.
+/// killed, the container would be broken but still look healthy.
 async fn end_culprit(
     running: &[(Entry, Groups, Holder)],
     node_limit: u64,
@@ -136,9 +141,10 @@ async fn end_culprit(
     Some(entry.info().event("out_of_processes"))
 }
 
-/// The index of the container to kill: of those with many processes, the one that has grown last.
-/// There is none if an exempt container has more processes than all killable ones together: it is
-/// the cause then, and would only take what a kill frees.
+/// Returns the index of the container to kill: among the containers with many processes, the one
+/// that has grown most recently. Returns `None` if an exempt container has more processes than all
+/// killable containers together. That container is then the cause, and would only use up the pids
+/// that a kill frees.
 fn culprit(holders: &[Holder], node_limit: u64, now: Timestamp) -> Option<usize> {
     let candidates = holders.iter().enumerate().filter(|(_, it)| it.gives_way);
     let together: u64 = candidates.clone().map(|(_, it)| it.processes).sum();
@@ -149,8 +155,8 @@ fn culprit(holders: &[Holder], node_limit: u64, now: Timestamp) -> Option<usize>
 }
 
 impl Holder {
-    /// Reads a container's process counts. The processes that a run has at its first scan are dated
-    /// to its start.
+    /// Reads a container's process counts. The processes found at a run's first scan are treated as
+    /// having existed since the run started.
     fn read(info: &ContainerInfo, groups: &Groups, old: Option<Self>, now: Timestamp) -> Self {
         let (refusals, own) = (groups.refused_forks(), groups.processes());
         let at = if old.is_some() { now } else { info.state.started_at.unwrap_or(now) };
@@ -166,13 +172,15 @@ impl Holder {
         }
     }
 
-    /// Whether it has grown lately, or only its own bound has stopped it.
+    /// Returns whether the process count has grown recently, or is held back only by the
+    /// container's own limit.
     fn is_growing(self, now: Timestamp) -> bool {
         now.since(self.peak.at) < STEADY_AFTER || self.is_held_back()
     }
 
-    /// Whether the container wants more processes than its own limit allows. It is then killed
-    /// before any that only grows, which may be a healthy task that is starting.
+    /// Returns whether the container tries to create more processes than its own limit allows. Such
+    /// a container is killed before one that is merely growing, which may be a healthy task that is
+    /// starting.
     const fn is_held_back(self) -> bool {
         self.is_at_own_bound && self.refusals > 0
     }

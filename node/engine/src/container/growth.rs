@@ -1,7 +1,8 @@
 //! Among tasks of equal priority, the one whose memory has been growing is killed first.
 //!
-//! The kernel compares single processes, so an application that leaks many small workers would
-//! outlive a steady database. Its score is raised just enough to come before its peers.
+//! The kernel's OOM killer compares individual processes, so an application that leaks many small
+//! workers would outlive a steady database. The growing task's OOM score is therefore raised just
+//! enough for it to be killed before its peers.
 
 use super::ranking;
 use super::supervisor::{All, Supervisor};
@@ -20,21 +21,22 @@ type Trends = BTreeMap<ContainerId, Trend>;
 
 #[derive(Clone, Copy, Default)]
 struct Trend {
-    /// What the task needs beyond its reservation.
+    /// The memory that the task needs beyond its reservation.
     excess_bytes: u64,
     /// How much the excess has grown lately. Each scan halves this, and adds the new growth.
     growth_bytes: u64,
 }
 
-/// A running task, among the others of its rank.
+/// A running task, for comparison with the other tasks of the same priority.
 struct Peer {
     groups: Groups,
     first_pid: i32,
     growth_bytes: u64,
 }
 
-/// Runs for as long as the engine does. It scans the tasks whenever the available memory has moved
-/// by a step, so a leak of days looks like one of seconds, and an idle node reads no task.
+/// Runs for as long as the engine does. It scans the tasks whenever the available memory has
+/// changed by one step, rather than on a timer. A leak over days is therefore detected like a leak
+/// over seconds, and an idle node scans no tasks.
 pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup) {
     let mut trends = Trends::new();
     let mut scanned: Option<Memory> = None;
@@ -84,15 +86,16 @@ fn scan(infos: &[Arc<ContainerInfo>], memory: Memory, before: Option<&Trends>) -
     trends
 }
 
-/// A task's recent growth in memory: half of the old value, plus the new increase. It is zero
-/// without an `old` trend, because a task may have had its memory for months when the daemon
+/// Returns a task's recent memory growth: half of the old value, plus the new increase. It is zero
+/// without an `old` trend, because a task may have been using its memory for months when the daemon
 /// starts.
 fn growth(old: Option<Trend>, excess_bytes: u64) -> u64 {
     old.map_or(0, |old| old.growth_bytes / 2 + excess_bytes.saturating_sub(old.excess_bytes))
 }
 
-/// The OOM score points that put the grower's largest process a margin ahead of all processes of
-/// the `others`. For the kernel, a point weighs as much as a thousandth of the memory.
+/// Returns the OOM score points needed to put the growing task's largest process ahead of all
+/// processes of the `others`, with a margin. For the kernel, one point equals a thousandth of the
+/// memory.
 fn lead(grower: &Peer, others: &[Peer], memory: Memory) -> i32 {
     if !is_tight(memory) || grower.growth_bytes < step_bytes(memory) / 2 {
         return 0;
@@ -104,8 +107,8 @@ fn lead(grower: &Peer, others: &[Peer], memory: Memory) -> i32 {
 }
 
 impl Peer {
-    /// Sets the OOM score of the task's processes. The score that was last given, even by an
-    /// earlier daemon, is read from its first process.
+    /// Sets the OOM score of the task's processes. The previous score, which an earlier daemon may
+    /// have set, is read from the task's first process.
     fn rescore(&self, usual: i32, score: i32) {
         let last = oom_score::read(self.first_pid).unwrap_or(usual);
         if last != usual || score != usual {
@@ -118,7 +121,7 @@ const fn is_tight(memory: Memory) -> bool {
     memory.available_bytes < memory.total_bytes / 2
 }
 
-/// How far the available memory has to move between two scans.
+/// Returns how much the available memory must change to trigger another scan.
 fn step_bytes(memory: Memory) -> u64 {
     memory.margin_bytes() / 2
 }

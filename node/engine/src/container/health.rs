@@ -40,7 +40,7 @@ pub(crate) fn command(config: &ContainerConfig) -> Option<Vec<String>> {
     }
 }
 
-/// A container that has just started.
+/// Returns the health state of a container that has just started.
 pub(crate) fn fresh() -> Health {
     Health { status: HealthStatus::Starting, failing_streak: 0, log: Vec::new() }
 }
@@ -49,7 +49,7 @@ fn or(value_ns: u64, default: Duration) -> Duration {
     if value_ns == 0 { default } else { Duration::from_nanos(value_ns) }
 }
 
-/// Takes a probe's result in; gives the new status if it changed.
+/// Records a probe's result. Returns the new status if it has changed.
 pub(crate) fn record(
     health: &mut Health,
     check: &Healthcheck,
@@ -62,7 +62,7 @@ pub(crate) fn record(
         health.status = HealthStatus::Healthy;
     } else {
         let in_start_period = since_start < Duration::from_nanos(check.start_period_ns);
-        // Until the first success failures in the start period do not count.
+        // Failures during the start period are ignored until the first probe has succeeded.
         if before != HealthStatus::Starting || !in_start_period {
             health.failing_streak += 1;
             let retries = if check.retries == 0 { RETRIES_DEFAULT } else { check.retries };
@@ -86,11 +86,12 @@ pub(crate) struct ProbeSite {
     pub(crate) identity: Identity,
 }
 
-/// Asks for the site of the present run; `None` if there is no run.
+/// Queries the probe site of the current run. The response is `None` if the container is not
+/// running.
 pub(crate) struct GetProbeSite;
 message!(GetProbeSite => Result<Option<ProbeSite>>);
 
-/// Reports the result of a probe. The answer is the new status, or `None` if that run is over.
+/// Reports the result of a probe. The response is the new status, or `None` if that run has ended.
 pub(crate) struct ProbeDone {
     pub(crate) run: u64,
     pub(crate) probe: HealthProbe,
@@ -119,8 +120,8 @@ pub(crate) async fn probe_loop(prober: Prober) {
     let limit = or(check.timeout_ns, TIMEOUT_DEFAULT);
     let mut status = HealthStatus::Starting;
     let mut at_once = prober.at_once;
-    // The wall clock is read only once. A jump must not end the start period of a database that is
-    // recovering.
+    // The wall clock is read only once, because a clock jump must not cut short the start period of
+    // a database that is recovering.
     let (head_start, began) = (crate::clock::now().since(prober.started), Instant::now());
     let since_start = || head_start + began.elapsed();
     loop {
@@ -143,8 +144,9 @@ pub(crate) async fn probe_loop(prober: Prober) {
     }
 }
 
-/// `None` if the shim is at fault, the container is paused, or a freeze fell into a failed probe.
-/// That says nothing about the program, and an unhealthy task would be replaced.
+/// Runs one probe. Returns `None` if the shim has failed, the container is paused, or the container
+/// was frozen during a probe that failed. Such a result says nothing about the program, and
+/// counting it could get the task replaced as unhealthy.
 pub(crate) async fn run_probe(
     site: &ProbeSite,
     cmd: Vec<String>,
@@ -184,8 +186,8 @@ pub(crate) enum ProbeError {
     GivenUp { reason: String, output: String },
 }
 
-/// Returns the exit code and the output. The process is killed when `give_up` yields the reason for
-/// that.
+/// Returns the exit code and the output. If `give_up` completes, the process is killed for the
+/// reason that it yields.
 pub(crate) async fn probe_process(
     site: &ProbeSite,
     cmd: Vec<String>,

@@ -1,7 +1,8 @@
 //! Execs that outlive their daemon. `shoal streams` waits for them, and later daemons find them in
 //! `execs/`.
 //!
-//! That directory is shared between versions, so it is frozen (docs/explanations/shim-and-netd.md).
+//! Different Shoal versions share that directory, so its format must not change
+//! (docs/explanations/shim-and-netd.md).
 
 use crate::config::TerminalSize;
 use crate::container::exec_output::Exited;
@@ -24,7 +25,8 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 
-/// The exit code of an exec whose shim ended with its container, in which every process was killed.
+/// The exit code of an exec whose shim exited together with the container. All of the container's
+/// processes were killed in that case.
 pub(crate) const EXIT_KILLED: i32 = 137;
 /// The exit code of an exec if `shoal streams` was killed, or could not write the real one.
 const EXIT_UNKNOWN: i32 = 255;
@@ -35,7 +37,7 @@ pub(crate) struct ExecRecord {
     pub(crate) id: ExecId,
     pub(crate) config: ExecConfig,
     pub(crate) pid: u32,
-    /// `None` if it was still running.
+    /// The exit code, or `None` if the exec was still running.
     pub(crate) code: Option<i32>,
 }
 
@@ -74,7 +76,8 @@ impl ExecDir {
 
     /// Waits for the exit code.
     pub(crate) async fn wait(&self, id: &str) -> i32 {
-        // Every outcome means that the exec is no longer kept.
+        // The result is ignored, because every outcome means that `shoal streams` no longer has the
+        // exec.
         drop(self.ask(id, &[]).await);
         self.code(id).unwrap_or(EXIT_UNKNOWN)
     }
@@ -89,8 +92,8 @@ impl ExecDir {
         Ok(Listener(listener))
     }
 
-    /// Sends `request` to the socket of a kept exec, and waits for the connection to close, which
-    /// is the only answer.
+    /// Sends `request` to the socket of a kept exec, and waits for the connection to close. There
+    /// is no other response.
     async fn ask(&self, id: &str, request: &[u8]) -> io::Result<()> {
         let mut socket = UnixStream::connect(socket_path(&File::open(&self.0)?, id)).await?;
         socket.write_all(request).await?;
@@ -111,13 +114,14 @@ fn socket_path(dir: &File, id: &str) -> String {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Listener(#[serde(with = "fd_message")] UnixListener);
 
-/// A running exec that its engine has let go.
+/// A running exec that its engine has handed over.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct KeptExec {
     pub(crate) id: ExecId,
     pub(crate) dir: ExecDir,
     pub(crate) handle: ExecHandle,
-    /// `None` on a full disk. The exec and its streams carry on regardless.
+    /// The exec's socket, or `None` if the disk is full. The exec and its streams continue either
+    /// way.
     pub(crate) listener: Option<Listener>,
     /// The exec's terminal. It is kept open, because closing it would hang up the program.
     pub(crate) terminal: Option<StreamFd>,
@@ -149,7 +153,8 @@ impl KeptExecs {
         })
     }
 
-    /// Ties unpacked output to its exec again. An exec that is not kept has already ended.
+    /// Reconnects deserialized output to its exec. If the exec is not kept here, it has already
+    /// exited.
     pub fn resume(&self, output: &mut Output) {
         if let Some(exec) = &mut output.exec {
             exec.exited = self.0.get(&exec.id).cloned().unwrap_or_default();

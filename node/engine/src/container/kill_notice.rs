@@ -1,6 +1,6 @@
-//! The last line that the client of a task's exec, or of a one-off task, gets if its command was
-//! killed. The exit code does not say why. A plain container's output is only its own, as in
-//! Docker.
+//! The notice appended to the output of a task's exec, or of a one-off task, if its command was
+//! killed. It is needed because the exit code does not give the reason. As in Docker, nothing is
+//! added to a plain container's output.
 
 use super::kept_exec::EXIT_KILLED;
 use crate::info::ContainerInfo;

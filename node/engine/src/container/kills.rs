@@ -1,6 +1,7 @@
-//! Notices the kills for lack of memory that a container survives.
+//! Detects the OOM kills that a container survives.
 //!
-//! An idle node reads one counter of the machine. Only when that grows are the containers read.
+//! An idle node reads only one machine-wide counter. The containers' counters are read only when
+//! that counter increases.
 
 use super::env::Env;
 use super::record::ContainerDir;
@@ -13,20 +14,20 @@ use tokio::sync::watch;
 
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
 
-/// The counts of the run with this number have grown.
+/// Reports that the OOM kill counts of the run with this number have increased.
 pub(super) struct Killed {
     pub(super) run: u64,
     pub(super) counts: KillCounts,
 }
 message!(Killed => ());
 
-/// Kills this process of the container, because the server is full.
+/// Kills this process of the container, because the node is out of memory.
 pub(super) struct GiveWay {
     pub(super) pid: i32,
 }
 message!(GiveWay => ());
 
-/// Follows one run of a container.
+/// Watches one run of a container for OOM kills.
 pub(super) struct KillWatch {
     pub(super) dir: ContainerDir,
     pub(super) run: u64,
@@ -48,7 +49,8 @@ pub(crate) async fn watch_machine(env: Weak<Env>) {
 }
 
 impl KillWatch {
-    /// Tells the actor of each kill. It ends, with `None`, when the run or the engine is gone.
+    /// Notifies the actor of each kill. Returns `None` when the run has ended or the engine is
+    /// gone.
     pub(super) async fn follow(self) -> Option<()> {
         let Self { dir, run, mut known, mut machine, actor } = self;
         let opening = shoal_spawn::spawn_blocking(move || {
@@ -68,7 +70,8 @@ impl KillWatch {
     }
 }
 
-/// The counter of a running container, which goes on from `known`. Blocks.
+/// Opens the OOM kill counter of a running container, continuing from the `known` counts. This
+/// function blocks.
 pub(super) fn open_counter(dir: &ContainerDir, known: KillCounts) -> Option<KillCounter> {
     let groups = Groups::new(Bundle::new(dir.bundle()).read_cgroups().ok()?);
     Some(KillCounter::open(groups, known))

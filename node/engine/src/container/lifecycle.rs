@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// How long the processes of an evicted container have to end.
+/// The timeout for the processes of an evicted container to exit.
 const EVICTION_TIME_MAX: Duration = Duration::from_secs(10);
 
 type Atomic<T> = AtomicResponse<ContainerActor, T>;
@@ -41,7 +41,7 @@ impl ContainerActor {
         })
     }
 
-    /// Returns whether an automatic start was pending.
+    /// Cancels a pending automatic start, and returns whether there was one.
     fn cancel_restart(&mut self, ctx: &mut Context<Self>) -> bool {
         let State::Restarting(timer) = self.state else { return false };
         ctx.cancel_future(timer);
@@ -50,8 +50,8 @@ impl ContainerActor {
         true
     }
 
-    /// Writes the state before this actor does anything else: a later state must not be overwritten
-    /// by this one.
+    /// Writes the state before this actor does anything else, so that this write can't overwrite a
+    /// later state.
     fn save_first(&self, ctx: &mut Context<Self>) -> oneshot::Receiver<Result<()>> {
         let (done, written) = oneshot::channel();
         let saving = self.save(Durability::Cached).into_actor(self);
@@ -61,7 +61,8 @@ impl ContainerActor {
     }
 }
 
-/// Makes the state survive a power cut, for a container that has just got a restart policy.
+/// Syncs the state to disk so that it survives a power cut. This is used when a container has just
+/// been given a restart policy.
 pub(crate) struct SyncState;
 message!(SyncState => Result<()>);
 
@@ -135,7 +136,7 @@ impl Handler<By<Start>> for ContainerActor {
 /// Why a signal is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// `kill`: a restart follows unless the signal is one that stops.
+    /// `kill`: the restart policy still applies, unless the signal is one that stops the container.
     Kill,
     /// `stop` and forced removal: no restart by policy.
     Stop,
@@ -186,8 +187,8 @@ impl Handler<By<Signal>> for ContainerActor {
         });
         let was_paused = matches!(self.state, State::Paused(_));
         let id = self.record.id;
-        // This is saved before the signal, so an engine that finds the container stopped knows that
-        // the user wanted it.
+        // This is saved before the signal is sent, so that an engine that later finds the container
+        // stopped knows that the user stopped it.
         let noted = (is_stopping && self.record.restart_policy() != RestartPolicy::No)
             .then(|| self.save_first(ctx));
         self.emit(self.event("kill").with("signal", number.to_string()).by(author), ctx);
@@ -273,8 +274,8 @@ impl Handler<Evict> for ContainerActor {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Freeze {
     On,
-    /// Freezes without recording it, so it works on a full disk, and the next daemon thaws the
-    /// container.
+    /// Freezes the container without persisting that. This works on a full disk, and the next
+    /// daemon thaws the container.
     Briefly,
     Off,
 }
@@ -328,7 +329,7 @@ impl Handler<By<Freeze>> for ContainerActor {
     }
 }
 
-/// Another name; the supervisor has reserved it.
+/// Renames the container. The supervisor has already reserved the new name.
 pub(crate) struct Rename(pub(crate) String);
 message!(Rename => Result<()>);
 
@@ -366,7 +367,7 @@ fn change_record(
     })))
 }
 
-/// Other limits or another restart policy.
+/// Changes the container's resource limits or restart policy.
 pub(crate) struct Update(pub(crate) ContainerUpdate);
 message!(Update => Result<Vec<String>>);
 
@@ -416,7 +417,7 @@ impl Handler<By<Update>> for ContainerActor {
     }
 }
 
-/// Until when a fenced container may run.
+/// Sets the deadline until which a fenced container may run.
 pub(crate) struct Renew(pub(crate) Option<Fencing>);
 message!(Renew => Result<()>);
 
@@ -446,7 +447,7 @@ impl Handler<Renew> for ContainerActor {
     }
 }
 
-/// Asks for the deadline of the last renewal, which no snapshot has.
+/// Queries the fencing deadline from the last renewal. The published snapshots don't contain it.
 pub(crate) struct GetFencing;
 message!(GetFencing => Result<Option<Fencing>>);
 
@@ -462,7 +463,7 @@ impl Handler<GetFencing> for ContainerActor {
 pub(crate) struct Attach(pub(crate) AttachOptions);
 message!(Attach => Result<AttachStreams>);
 
-/// Clients that may wait for one start.
+/// The maximum number of attached clients that may wait for one start.
 const ATTACHERS_MAX: usize = 64;
 
 impl Handler<By<Attach>> for ContainerActor {
@@ -506,7 +507,7 @@ impl Handler<By<Attach>> for ContainerActor {
     }
 }
 
-/// The shim of a running container.
+/// Requests the shim of a running container.
 pub(crate) struct GetShim(pub(crate) &'static str);
 message!(GetShim => Result<ShimHandle>);
 
@@ -518,11 +519,11 @@ impl Handler<GetShim> for ContainerActor {
     }
 }
 
-/// Asks for the shim of a container that runs and was not asked to stop. Freezing one that is
-/// stopping would use up its grace period.
+/// Requests the shim of a container that is running and has not been asked to stop. Freezing a
+/// container that is stopping would use up its grace period.
 pub(crate) struct GetSteadyShim {
-    /// Whether to accept a container that was asked to stop. A program may ignore its stop signal
-    /// for good, and must still get its backups.
+    /// Whether to accept a container that has been asked to stop. A program may ignore its stop
+    /// signal indefinitely, and must still be backed up.
     pub(crate) may_be_stopping: bool,
 }
 message!(GetSteadyShim => Option<ShimHandle>);
@@ -536,7 +537,7 @@ impl Handler<GetSteadyShim> for ContainerActor {
     }
 }
 
-/// The shim of a running container that the daemon is about to end.
+/// Records that the daemon is about to stop a running container, and returns the container's shim.
 pub(crate) struct Halt;
 message!(Halt => Result<ShimHandle>);
 
@@ -546,7 +547,8 @@ impl Handler<Halt> for ContainerActor {
     fn handle(&mut self, _: Halt, _: &mut Self::Context) -> Self::Result {
         let shim = self.shim("stop");
         let id = self.record.id;
-        // This is saved before the signal, because it may be the next engine that sees the exit.
+        // This is saved before the signal is sent, because the exit may only be observed by the
+        // next engine.
         let saving = (shim.is_ok() && self.stored.halted_at.is_none()).then(|| {
             self.stored.halted_at = Some(crate::clock::now());
             self.save(Durability::Cached)
@@ -563,7 +565,8 @@ impl Handler<Halt> for ContainerActor {
     }
 }
 
-/// Registers a wait with the shim. Atomic, so that the shim is not deleted in the meantime.
+/// Registers a wait for the container's exit with the shim. The handler is atomic, so that the shim
+/// is not deleted in the meantime.
 pub(crate) struct WatchEnd;
 message!(WatchEnd => Option<EndWatch>);
 
@@ -603,8 +606,8 @@ impl Handler<By<Remove>> for ContainerActor {
         if let Some(refusal) = refusal {
             return now(self, Err(EngineError::conflict(refusal)));
         }
-        // A container with `--rm` that has run was about to remove itself, with its anonymous
-        // volumes.
+        // A container with `--rm` that has already run was about to be removed automatically, so
+        // its anonymous volumes are removed too.
         let due = self.record.config.host.auto_remove && self.stored.started_at.is_some();
         let work = self.begin_removal(message.volumes || due, author);
         AtomicResponse::new(Box::pin(work.into_actor(self).map(|removed, actor, ctx| {

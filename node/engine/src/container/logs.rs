@@ -30,7 +30,7 @@ pub(crate) fn queue(options: &EngineOptions, record: &ContainerRecord) -> Option
     record.config.host.log.forwards().then(|| Queue::of(&options.data_root, record.id))
 }
 
-/// Gets the log ready for a start, and returns the shim's part. Blocks.
+/// Prepares the log for a start, and returns the shim's log settings. This function blocks.
 pub(crate) fn prepare(
     options: &EngineOptions,
     record: &ContainerRecord,
@@ -65,7 +65,8 @@ pub(crate) fn prepare(
     })
 }
 
-/// The log of a container; with `follow` until `ended` turns true and all was read.
+/// Opens a container's log. With `follow`, the stream continues until `ended` becomes true and all
+/// entries have been read.
 pub(crate) fn read(
     info: &ContainerInfo,
     options: &LogOptions,

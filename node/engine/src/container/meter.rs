@@ -1,4 +1,5 @@
-//! Reads a container's counters without its actor and its shim, cheaply enough to do so all day.
+//! Reads a container's counters without involving its actor or its shim. This is cheap enough for
+//! continuous polling.
 
 use crate::config::NetworkMode;
 use crate::container::record::ContainerDir;
@@ -7,12 +8,12 @@ use crate::info::ContainerInfo;
 use shoal_runtime::{Bundle, Counters, read_counters};
 use std::path::PathBuf;
 
-/// Where the counters of one run of a container are. Its methods block.
+/// Locates and reads the counters of one run of a container. Its methods block.
 #[derive(Debug)]
 pub struct Meter {
     cgroups: Vec<PathBuf>,
-    /// A process in the container's network. Traffic in the network of the host or of another
-    /// container is counted there.
+    /// A process in the container's own network namespace. If the container uses the network of the
+    /// host or of another container, its traffic is counted for that owner instead.
     pid: Option<u32>,
 }
 

@@ -1,4 +1,4 @@
-//! Names of containers: Docker's rules, and generated ones from our own words.
+//! Container names: Docker's naming rules, and names generated from Shoal's own word lists.
 
 use crate::error::{EngineError, Result};
 use rand::RngExt as _;
@@ -23,7 +23,7 @@ const NOUNS: [&str; 48] = [
     "wrasse",
 ];
 
-/// Checks a name that a user gave; a leading slash is taken off.
+/// Validates a user-supplied name, and strips a leading slash.
 pub(crate) fn check(name: &str) -> Result<&str> {
     let bare = name.strip_prefix('/').unwrap_or(name);
     if bare.len() > NAME_CHARS_MAX {
@@ -37,7 +37,8 @@ pub(crate) fn check(name: &str) -> Result<&str> {
     if good { Ok(bare) } else { Err(EngineError::BadName { name: name.to_owned() }) }
 }
 
-/// A name that is probably free; from the third `attempt` on it carries a number.
+/// Generates a name that is probably unused. From the third `attempt` on, the name includes a
+/// number.
 pub(crate) fn generate(attempt: u32) -> String {
     let mut rng = rand::rng();
     let adjective = ADJECTIVES[rng.random_range(0..ADJECTIVES.len())];

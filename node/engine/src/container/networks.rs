@@ -1,7 +1,8 @@
-//! Networks and links that come and go while a container exists.
+//! Connects and disconnects the networks and links of an existing container.
 //!
-//! A running container gets an address before its interface, and gives it back after it. When a
-//! step fails, the others are undone. Of one that does not run, only the requests change.
+//! A running container's address is allocated before its interface is created, and is released
+//! after the interface is removed. If a step fails, the other steps are undone. For a container
+//! that is not running, only the network requests change.
 
 use super::actor::ContainerActor;
 use super::connect::{self, wiring};
@@ -197,8 +198,8 @@ impl Change {
         }
     }
 
-    /// The place of a network among the requests, and the endpoint there. Overlays are in the same
-    /// order in both.
+    /// Returns a network's index in the container's requests, and the container's endpoint in that
+    /// network. Overlay networks have the same order in the requests and in the endpoints.
     fn find(&self, names: &[String]) -> Option<(usize, Option<Endpoint>)> {
         let lease = &self.state.lease;
         let mut overlays = lease.overlay();
@@ -260,7 +261,7 @@ impl Change {
         self.save(new).await
     }
 
-    /// Whether the managers would give the new addresses that the next start needs.
+    /// Checks that the managers would allocate the new addresses that the next start needs.
     async fn try_out(&self) -> Result<()> {
         let is_new = |request: &NetworkRequest| {
             request.local_id.is_none() && !self.before.config.networks.contains(request)
@@ -273,8 +274,8 @@ impl Change {
         asked
     }
 
-    /// Sends the container's requests for cluster networks to the managers. If it has none, its
-    /// addresses are queued to be given back.
+    /// Sends the container's requests for cluster networks to the managers. If it has no such
+    /// requests, its addresses are queued for release.
     async fn sync_with_managers(&self, record: &ContainerRecord) -> Result<()> {
         let overlay = &self.env.overlay;
         let requests: Vec<_> =
@@ -303,7 +304,7 @@ impl Change {
         .await
     }
 
-    /// The container's addresses in /etc/hosts, and its name servers.
+    /// Writes the container's addresses to /etc/hosts, and updates its name servers.
     async fn write_files(&self, new: &Lease) -> Result<()> {
         let wiring = wiring(&self.env, &self.record);
         let [was, is] = [&self.state.lease, new]

@@ -1,8 +1,8 @@
-//! The mounts that stand for paths of a project. See docs/reference/bind-mounts.md.
+//! The mounts that replace bind mounts of a project's paths. See docs/reference/bind-mounts.md.
 //!
-//! A container never mounts the image of an uploaded bind mount directly, but a copy of it in a
-//! local volume. All tasks of a node share that copy, as containers share a directory under
-//! Compose. It is removed with the last of them, unless one has written to it.
+//! A container never mounts the image of an uploaded bind mount directly. Instead it mounts a copy
+//! in a local volume. All tasks on a node share that copy, as containers share a directory under
+//! Compose. The copy is removed with the last of these tasks, unless one has written to it.
 
 use super::env::Env;
 use crate::config::ContainerConfig;
@@ -55,7 +55,7 @@ pub(super) fn redirect(
     Ok(())
 }
 
-/// Fills the copies that are new, and makes them and the empty data directories usable by the
+/// Populates the new copies, and makes them and the empty data directories usable by the
 /// container's user. Under Compose, a `chown` on the host does that.
 pub(super) async fn prepare(
     env: &Env,
@@ -67,8 +67,8 @@ pub(super) async fn prepare(
         fill(env, point).await?;
     }
     for point in points.iter().filter(|point| is_data_directory(config, point)) {
-        // The mark keeps a prune away, also from a volume that was made without the mount's labels.
-        // A plugin's volume may have no directory here.
+        // The mark protects the volume from a prune, even if the volume was created without the
+        // mount's labels. A plugin's volume may have no directory here.
         let dir = env.volume_dir.path(&point.name);
         let mark = move || if dir.is_dir() { Mark::DataDirectory.set(&dir, true) } else { Ok(()) };
         blocking("marking of a data directory", mark).await?;
@@ -159,8 +159,8 @@ fn is_data_directory(config: &ContainerConfig, point: &MountPoint) -> bool {
 }
 
 /// Sets the owner of a copy of an uploaded bind mount, or of an empty data directory. A program
-/// that starts as root may become another user, so its data directory gets the owner of the image's
-/// directory that the mount covers.
+/// that starts as root may switch to another user, so its data directory gets the owner of the
+/// image directory that it is mounted over.
 fn settle_owner(point: &MountPoint, user: (u32, u32), image: &Root) -> io::Result<()> {
     let dir = Path::new(&point.source);
     if point.is_project_copy() {
@@ -174,9 +174,9 @@ fn settle_owner(point: &MountPoint, user: (u32, u32), image: &Root) -> io::Resul
     project_copy::hand_over(dir, meant.unwrap_or(user))
 }
 
-/// Creates the mount points of the mounts that are nested in `outer`. The runtime can't make them
-/// inside a read-only mount, and in a copy of an uploaded bind mount those that it made would look
-/// like files that the container has written.
+/// Creates the mount points for the mounts that are nested in `outer`. The runtime can't create
+/// them inside a read-only mount. In a copy of an uploaded bind mount, mount points created by the
+/// runtime would look like files that the container has written.
 fn make_mount_points(outer: &MountPoint, all: &[MountPoint]) -> io::Result<()> {
     if (outer.writable && !outer.is_project_copy()) || !outer.subpath.is_empty() {
         return Ok(());

@@ -6,10 +6,11 @@ use crate::error::{EngineError, Result};
 use std::path::Path;
 
 const QUARANTINE_DIR: &str = "quarantine";
-/// Ends the name of the file that says why a container is there.
+/// The name suffix of the file that explains why a container is in quarantine.
 const REASON_SUFFIX: &str = ".reason";
 
-/// Puts a directory that can't be recovered where nothing touches it, with the reason beside.
+/// Moves a container directory that can't be recovered into quarantine, and writes the reason to a
+/// file next to it.
 pub(super) fn add(data_root: &Path, name: &str, path: &Path, reason: &str) -> Result<()> {
     let dir = data_root.join(QUARANTINE_DIR);
     disk::create_dir_all(&dir, 0o700)?;

@@ -1,6 +1,8 @@
-//! Tells the kernel the rank of a container. Whatever its configuration states is left as it is.
+//! Applies a container's priority to the kernel's settings. Values that the container's
+//! configuration sets explicitly are left unchanged.
 //!
-//! A failure here is only logged: a task without its rank is better than no task.
+//! Failures here are only logged, because it is better to run a task without its priority than not
+//! to run it.
 
 use super::record::{ContainerDir, ContainerRecord};
 use crate::config::ContainerConfig;
@@ -11,7 +13,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often the limit of the builds follows the needs of everything else.
+/// How often the limit for builds is adjusted to the needs of all other workloads.
 const BUILDS_PERIOD: Duration = Duration::from_millis(500);
 
 /// The OOM score adjustment of the container's processes.
@@ -28,8 +30,9 @@ pub(super) fn is_among_builds(config: &ContainerConfig) -> bool {
     config.is_build_step && host.cgroup_parent.is_empty() && host.resources.memory_bytes == 0
 }
 
-/// The group below the node's cgroup parent that the container shares with others of its rank. A
-/// task that states a bound or a weight stays outside, where that of the group can't override it.
+/// Returns the cgroup below the node's cgroup parent that the container shares with others of the
+/// same priority. A task that sets its own limit or weight stays outside, so that the shared
+/// cgroup's limit or weight can't override it.
 pub(super) fn joint_group(record: &ContainerRecord) -> Option<&'static str> {
     if is_among_builds(&record.config) {
         return Some(NodeGroup::BUILDS);
@@ -40,7 +43,7 @@ pub(super) fn joint_group(record: &ContainerRecord) -> Option<&'static str> {
         .then_some(NodeGroup::WITHOUT_DATA)
 }
 
-/// Sets the weights and the bounds of a container whose groups exist.
+/// Sets the weights and limits of a container whose cgroups already exist.
 pub(super) async fn apply(node: &NodeGroup, record: &Arc<ContainerRecord>, dir: &ContainerDir) {
     let Some(rank) = record.rank() else { return };
     let (node, config) = (node.clone(), Arc::clone(&record.config));
@@ -64,8 +67,8 @@ pub(super) async fn apply(node: &NodeGroup, record: &Arc<ContainerRecord>, dir: 
     .await;
 }
 
-/// Scores the processes of a container that an earlier daemon has started. If that daemon was too
-/// old to know ranks, they still have the score zero.
+/// Sets the OOM score of the processes of a container that an earlier daemon started. If that
+/// daemon was too old to support priorities, their score is still zero.
 pub(super) async fn score_adopted(record: &ContainerRecord, dir: &ContainerDir) {
     if record.rank().is_some() {
         let score = score(record);
@@ -88,7 +91,7 @@ pub(super) async fn keep_builds_bounded(node: &NodeGroup) {
     }
 }
 
-/// The groups of a container that runs. This call blocks.
+/// Returns the cgroups of a running container. This call blocks.
 pub(super) fn groups(info: &ContainerInfo) -> Option<Groups> {
     let dir = info.upper_dir.parent().filter(|_| info.state.status.is_running())?;
     Bundle::new(ContainerDir::at(dir.to_owned()).bundle()).read_cgroups().ok().map(Groups::new)

@@ -1,4 +1,4 @@
-//! A container's data on disk: a record that is made once, and a state that changes.
+//! A container's data on disk: a record that is written at creation, and a state that changes.
 
 use crate::config::merge::Command;
 use crate::config::{ContainerConfig, NetworkMode, RestartPolicy};
@@ -14,8 +14,8 @@ use shoal_runtime::KillCounts;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The part that is made at creation. Name, limits and restart policy may be changed by the user
-/// afterwards.
+/// The container data that is written at creation. The user may later change the name, the limits
+/// and the restart policy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ContainerRecord {
     pub(crate) id: ContainerId,
@@ -28,7 +28,9 @@ pub(crate) struct ContainerRecord {
     pub(crate) mounts: Arc<Vec<MountPoint>>,
     /// The network mode, in which another container is named by its id.
     pub(crate) network_mode: NetworkMode,
-    /// Why this is only a stand-in. It must never be started, or written over the real record.
+    /// If set, this record is only a placeholder for one that could not be read, and the text is
+    /// the reason. Such a container must never be started, and the placeholder must never overwrite
+    /// the real record.
     #[serde(skip)]
     pub(crate) unreadable: Option<String>,
 }
@@ -61,8 +63,8 @@ impl ContainerRecord {
         self.config.host.restart_policy
     }
 
-    /// Whether the container's records are synced to disk. One that is removed at its end need not
-    /// survive a power cut.
+    /// Returns whether the container's records are synced to disk. A container that is removed when
+    /// it exits need not survive a power cut.
     pub(crate) fn durability(&self) -> Durability {
         if self.config.host.auto_remove { Durability::Cached } else { Durability::Synced }
     }
@@ -86,7 +88,8 @@ impl ContainerRecord {
 pub(crate) enum Phase {
     #[default]
     Created,
-    /// A start is under way: whatever it has made is undone if the engine dies now.
+    /// A start is in progress. If the engine dies now, recovery undoes whatever the start has
+    /// created.
     Starting,
     /// Runs under its shim.
     Running,
@@ -102,21 +105,23 @@ pub(crate) struct StateRecord {
     pub(crate) exit_code: i32,
     pub(crate) error: String,
     pub(crate) oom_killed: bool,
-    /// The run's last kill for memory, and its counts at that time.
+    /// The run's last OOM kill, and the kill counts at that time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_kill: Option<(MemoryKill, KillCounts)>,
     pub(crate) interrupted: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) fenced: bool,
-    /// When a shutdown, or a daemon without live restore, first tried to end this run.
+    /// When a machine shutdown, or a stopping daemon without live restore, first tried to stop this
+    /// run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) halted_at: Option<Timestamp>,
     pub(crate) started_at: Option<Timestamp>,
     pub(crate) finished_at: Option<Timestamp>,
     pub(crate) restart_count: u32,
-    /// The user stopped it: `unless-stopped` does not start it again.
+    /// Whether the user stopped the container. If so, `unless-stopped` does not restart it.
     pub(crate) stopped_by_user: bool,
-    /// A restart policy reads this record after a power cut, so every write is synced.
+    /// Whether a restart policy depends on this record after a power cut. If so, every write is
+    /// synced.
     #[serde(skip)]
     pub(crate) decides_boot: bool,
     pub(crate) lease: Lease,
@@ -128,8 +133,8 @@ impl StateRecord {
         self.last_kill.map(|(_, counts)| counts).unwrap_or_default()
     }
 
-    /// Whether a daemon's halt ended the run. A run adopted from an earlier engine may have ended
-    /// before the halt, which only the wall clock can tell.
+    /// Returns whether the run ended because a daemon halted it. A run adopted from an earlier
+    /// engine may have ended before the halt, which only the wall clock times can show.
     pub(crate) fn was_halted(&self, is_adopted: bool, ended_at: Timestamp) -> bool {
         self.halted_at.is_some_and(|halted_at| !is_adopted || halted_at <= ended_at)
     }

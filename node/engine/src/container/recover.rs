@@ -1,4 +1,4 @@
-//! Finding everything again after an engine has ended, in order or not.
+//! Recovers all state after the previous engine has stopped, whether cleanly or by a crash.
 
 use super::actor::ContainerParts;
 use super::create::VOLUME_NOTES;
@@ -20,21 +20,21 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Failed recoveries in a row after which a container's directory is put aside.
+/// The number of consecutive failed recoveries after which a container's directory is quarantined.
 const RECOVERY_ATTEMPTS_MAX: u32 = 3;
-/// Where the attempts are counted.
+/// The file in which recovery attempts are counted.
 const BOOK_FILE: &str = "recovery.json";
-/// Exit code of a container whose shim was lost, as Docker has it for lost ones.
+/// The exit code of a container whose shim was lost. Docker uses the same code for lost containers.
 const EXIT_LOST: i32 = 255;
 
 /// The recovered state of one container.
 pub(crate) struct Found {
     pub(crate) parts: ContainerParts,
-    /// The restart policy wants it started.
+    /// Whether the restart policy requires the container to be started.
     pub(crate) start: bool,
 }
 
-/// Attempts that did not come to an end, by directory name.
+/// The recovery attempts that did not complete, by directory name.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Attempts(BTreeMap<String, Attempt>);
 
@@ -85,7 +85,7 @@ fn unrecovered(data_root: &Path) -> Vec<(String, String)> {
     failed.map(|(name, attempt)| (name, attempt.reason)).collect()
 }
 
-/// Recovers every container, then clears away what was half made or half removed.
+/// Recovers every container, and then cleans up partly created or partly removed containers.
 pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
     let book = env.options.data_root.join(BOOK_FILE);
     let mut attempts = disk::read_record::<Attempts>(&book).unwrap_or_default().unwrap_or_default();
@@ -146,7 +146,8 @@ pub(crate) async fn recover(env: &Arc<Env>) -> Result<Vec<Found>> {
     if let Err(err) = strays::guard_volumes(env, &known).await {
         tracing::error!(err = chain(&err), "failed to look for containers whose records are lost");
     }
-    // Only now is it known which volumes other containers use.
+    // The sweep runs only now, because only now is it known which volumes the recovered containers
+    // use.
     env.sources.sweep().await?;
     for (name, path) in directories(&env.containers_dir)? {
         if name.starts_with('.')
@@ -162,8 +163,9 @@ fn note(book: &Path, attempts: &Attempts) -> Result<()> {
     unless_full(disk::write_record(book, attempts, Durability::Cached))
 }
 
-/// The daemon must start even on a full disk, or it could not be used to free space. Anything not
-/// written here is rediscovered at the next start.
+/// Ignores a write error that is caused by a full disk. The daemon must start even on a full disk,
+/// or it could not be used to free space. Anything that is not written here is rediscovered at the
+/// next start.
 fn unless_full(written: Result<()>) -> Result<()> {
     match written {
         Err(err) if err.kind() == ErrorKind::Unavailable => {
@@ -184,8 +186,9 @@ fn directories(containers: &Path) -> Result<Vec<(String, PathBuf)>> {
     Ok(found)
 }
 
-/// A directory whose creation or removal was cut short. No shim can run in one that was never
-/// visible; one that was being removed may have lost its engine before its shim.
+/// Cleans up a container directory whose creation or removal was interrupted. No shim can be
+/// running for a container that never became visible. But an engine may have died during a removal
+/// before the shim exited.
 async fn clear_half_made(env: &Env, name: &str, path: &Path) -> Result<()> {
     end_shim(&path.join("bundle")).await;
     let mut volumes: Vec<String> = Vec::new();
@@ -263,7 +266,8 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
     if shim.is_none() {
         unless_full(dir.write_state(&state, record.durability()))?;
     }
-    // One by one, so that a volume which is gone does not leave the others open to a prune.
+    // The volumes are registered one at a time, so that a missing volume does not leave the others
+    // unprotected from a prune.
     for volume in record.volume_names() {
         let used = crate::volume::UseVolumes { container: id, names: vec![volume] };
         if let Err(err) = env.volumes.send(used).await? {
@@ -299,8 +303,9 @@ async fn recover_one(env: &Arc<Env>, name: &str, path: PathBuf) -> Result<Option
     Ok(Some(Found { parts, start }))
 }
 
-/// The data root may have been moved since the record was written. If the old one is still there,
-/// the container would go on writing to a copy of its volume that is about to be deleted.
+/// Updates the record's paths if the data root has been moved since the record was written.
+/// Otherwise, if the old data root still exists, the container would keep writing to a copy of its
+/// volume that is about to be deleted.
 fn follow_data_root(env: &Env, record: &mut ContainerRecord) {
     for point in Arc::make_mut(&mut record.mounts) {
         let source = match point.kind {
@@ -312,7 +317,8 @@ fn follow_data_root(env: &Env, record: &mut ContainerRecord) {
     }
 }
 
-/// A container with a living shim is recovered whatever its records look like.
+/// Reads a container's records. A container whose shim is alive is recovered even if its records
+/// are unreadable.
 fn read_records(
     dir: &ContainerDir,
     id: ContainerId,
@@ -324,9 +330,9 @@ fn read_records(
         Err(err) if alive => salvage_record(dir, id, chain(&err)),
         record => record?,
     };
-    // 0.1.0 does not update the spare copy of the state. So if the shim is alive and only the spare
-    // is left, it is believed only if it says running or paused. Otherwise it could undo a running
-    // container's start.
+    // Version 0.1.0 does not update the spare copy of the state, so the spare may be stale. If the
+    // shim is alive and only the spare is left, it is therefore trusted only if it says running or
+    // paused. Otherwise recovery could undo the start of a running container.
     let is_believed = !alive || dir.state_path().exists();
     let err = match disk::read_record_or_spare::<StateRecord>(&dir.state_path()) {
         Ok(Some(state)) if is_believed || matches!(state.phase, Phase::Running | Phase::Paused) => {
@@ -349,7 +355,8 @@ fn read_records(
     Ok((record, StateRecord { error, ..salvage_state(dir) }))
 }
 
-/// Stands in for a running container's unreadable record, and keeps it listed and removable.
+/// Returns a placeholder for a running container's unreadable record, so that the container can
+/// still be listed and removed.
 fn salvage_record(dir: &ContainerDir, id: ContainerId, reason: String) -> ContainerRecord {
     let blank = ContainerRecord {
         id,
@@ -398,7 +405,7 @@ async fn settle(
             align_freezer(record.id, &shim, state.phase).await;
             return Some(shim);
         }
-        // A start that was never reported: undo it.
+        // The shim is alive, but its start was never reported, so the start is undone.
         Existing::Alive(shim) => {
             let lease = std::mem::take(&mut state.lease);
             super::start::teardown(env, record, shim, &lease).await;
@@ -412,7 +419,7 @@ async fn settle(
     None
 }
 
-/// Undoes a pause or unpause that an earlier engine did not live to record.
+/// Undoes a pause or unpause that an earlier engine performed but died before recording.
 async fn align_freezer(id: ContainerId, shim: &ShimHandle, recorded: Phase) {
     if shim.fault().borrow().is_some() {
         return;
@@ -435,14 +442,15 @@ fn ended(state: &mut StateRecord, exit: Option<Exit>) {
     state.phase = Phase::Exited;
     state.exit_code = exit.map_or(EXIT_LOST, |exit| exit.code);
     state.oom_killed = exit.is_some_and(|exit| exit.oom_killed);
-    // A shim waits for the daemon to collect the exit, so a missing shim went down with its machine
-    // or was killed. The run counts as interrupted whatever its exit code, because a shutdown can
-    // cause any.
+    // A shim waits for the daemon to collect the exit status, so a missing shim was either killed
+    // or lost in a machine shutdown. The run counts as interrupted regardless of its exit code,
+    // because a shutdown can cause any exit code.
     state.interrupted = true;
     state.finished_at = Some(exit.map_or_else(crate::clock::now, |exit| exit.at));
 }
 
-/// A container that should have been removed at its end: cleared with the half-removed ones.
+/// Renames the directory of a container that should have been removed when it exited, so that it is
+/// cleaned up with the partly removed containers.
 fn hide(env: &Env, record: &ContainerRecord, dir: &ContainerDir) -> Result<()> {
     let name = format!("{}{}", removal::REMOVING_WITH_VOLUMES, record.id);
     std::fs::rename(dir.path(), env.containers_dir.join(name))

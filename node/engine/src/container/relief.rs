@@ -1,7 +1,8 @@
-//! Ends the [`Thrashing`] of the machine, with the kill that the kernel would make minutes later.
-//! By then the node would have lost its lease, and its database would have been fenced.
+//! Ends [`Thrashing`] on the machine by killing the process that the kernel would kill minutes
+//! later. By then the node would have lost its lease, and its database would have been fenced.
 //!
-//! It never kills in a task with data, in a plain container, or where a spec has a negative score.
+//! It never kills a process in a task with data, in a plain container, or in a container whose spec
+//! sets a negative OOM score adjustment.
 
 use super::kills::GiveWay;
 use super::ranking;
@@ -34,7 +35,7 @@ pub(crate) async fn watch(supervisor: Addr<Supervisor>, node: NodeGroup) {
     }
 }
 
-/// Has one process killed to end the thrashing. `None` if none has to be killed.
+/// Requests that one process be killed to end the thrashing. Returns `None` if no kill is needed.
 async fn relieve(
     supervisor: &Addr<Supervisor>,
     node: &NodeGroup,
@@ -51,7 +52,7 @@ async fn relieve(
     // The shortage is checked again, because the kernel may have killed the memory hog meanwhile,
     // and the chosen victim is then a healthy task.
     let (index, pid) = choice.await.ok()?.filter(|_| node.memory_with_swap().is_short())?;
-    // A request that has timed out is dropped, so no actor gets a pid that is long out of date.
+    // A request that has timed out is dropped, so that no actor receives a stale pid.
     let request = entries.get(index)?.address.send(GiveWay { pid });
     tokio::time::timeout(REQUEST_WAIT_MAX, request).await.ok()?.ok()
 }

@@ -11,7 +11,8 @@ use crate::volume::UnuseVolumes;
 use shoal_image::ImageLease;
 use std::sync::Arc;
 
-/// Begins the name of the directory of a container that is removed with its anonymous volumes.
+/// The directory name prefix for a container that is being removed together with its anonymous
+/// volumes.
 pub(super) const REMOVING_WITH_VOLUMES: &str = ".removing-v-";
 
 /// Makes the container invisible by one rename and frees its name. Its files are deleted in the
@@ -25,8 +26,8 @@ pub(super) async fn remove(
     author: Author,
 ) -> Result<()> {
     let destroyed = record.event("destroy").by(author);
-    // The name records, for an engine that finds it later, whether to remove the anonymous volumes
-    // too.
+    // The directory name records whether the anonymous volumes must be removed too, in case a later
+    // engine has to finish the removal.
     let prefix = if volumes { REMOVING_WITH_VOLUMES } else { ".removing-" };
     let hidden = env.containers_dir.join(format!("{prefix}{}", record.id));
     let from = dir.path().to_owned();

@@ -1,4 +1,4 @@
-//! When an ended container is started again, and after how long: Docker's rules.
+//! Docker's rules for when an exited container is restarted, and after what delay.
 
 use super::record::StateRecord;
 use crate::config::RestartPolicy;
@@ -8,15 +8,15 @@ use std::time::Duration;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// Longest pause.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
-/// A run of this length makes the next pause the shortest again.
+/// A run that lasts this long resets the restart delay to its minimum.
 const RUN_RESETS_BACKOFF: Duration = Duration::from_secs(10);
 
-/// The pauses of one container.
+/// The restart backoff of one container.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct RestartDelay(Option<Duration>);
 
 impl RestartDelay {
-    /// The pause after a run of that length.
+    /// Returns the delay before the restart that follows a run of this duration.
     pub(crate) fn after(&mut self, run: Duration) -> Duration {
         let pause = match self.0 {
             Some(last) if run < RUN_RESETS_BACKOFF => (last * 2).min(BACKOFF_MAX),
@@ -38,9 +38,10 @@ pub(crate) fn wanted(policy: RestartPolicy, exit_code: i32, restarts: u32) -> bo
     }
 }
 
-/// Whether a container that does not run is started when the engine starts: whether it ended while
-/// no engine was there, or waited for its restart, makes no difference, and one that never ran is
-/// not started. `always` overrides the user's stop, as in Docker.
+/// Returns whether a stopped container is started when the engine starts. It makes no difference
+/// whether the container exited while no engine was running, or was waiting for its restart. A
+/// container that has never run is not started. As in Docker, `always` overrides a stop by the
+/// user.
 pub(crate) fn wanted_at_boot(policy: RestartPolicy, state: &StateRecord) -> bool {
     let allowed = match policy {
         RestartPolicy::UnlessStopped | RestartPolicy::OnFailure { .. } => !state.stopped_by_user,

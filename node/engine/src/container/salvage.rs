@@ -1,4 +1,4 @@
-//! Reads what it can from a record of another version.
+//! Reads as much as possible from a record that another version has written.
 
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -10,12 +10,12 @@ struct RecordFile {
     record: Value,
 }
 
-/// `blank`, with every field of the file that still has a known shape. A file that does not match
-/// its checksum has none.
+/// Returns `blank`, filled in with every field of the file that still has a known format. If the
+/// file does not match its checksum, no fields are used.
 pub(super) fn known_fields<T: Serialize + DeserializeOwned>(path: &Path, blank: T) -> T {
     let bytes = shoal_atomic_file::state::read(path).unwrap_or_default();
     let found: RecordFile = serde_json::from_slice(&bytes).unwrap_or_default();
-    // Through bytes, which reuses the code that reads and writes records.
+    // The value is parsed from bytes, in order to reuse the code that reads and writes records.
     let parse = |value: &Value| serde_json::from_slice::<T>(value.to_string().as_bytes());
     let blank_bytes = serde_json::to_vec(&blank).unwrap_or_default();
     let mut merged = serde_json::from_slice(&blank_bytes).unwrap_or_default();

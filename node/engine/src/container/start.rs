@@ -1,4 +1,4 @@
-//! The way to a running container: a row of named steps, each undone if a later one fails.
+//! Starts a container in a sequence of named steps. Each step is undone if a later one fails.
 
 use super::connect::{self, make_network, wiring};
 use super::env::Env;
@@ -28,10 +28,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// Exit code of a container that could not be made.
+/// The exit code of a container that could not be created.
 pub(crate) const EXIT_NOT_MADE: i32 = 128;
 
-/// Longest wait of a start for a copy into the container. `rm` and `stop` queue behind a start.
+/// How long a start waits for a copy into the container to finish. The wait is limited because `rm`
+/// and `stop` queue behind a start.
 const COPY_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(30);
 
 /// The inputs of a start.
@@ -49,7 +50,7 @@ pub(crate) struct StartInput {
 pub(crate) struct Started {
     pub(crate) shim: ShimHandle,
     pub(crate) state: StateRecord,
-    /// Keeps copies waiting until the run is published.
+    /// Blocks copies into the container until the run is published.
     _layer_lock: OwnedMutexGuard<()>,
 }
 
@@ -109,8 +110,8 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     let (idle, bundled) = tokio::join!(spawning, make_bundle(input, &state, made));
     let idle = idle.map_err(|err| start_error(&StartError::from(err)))?;
     let nothing = Lease::default();
-    // Network sysctls may need the links to exist. Without any, links and ports are set up in
-    // parallel to the container.
+    // Network sysctls may require the network interfaces to exist already. Without such sysctls,
+    // the interfaces and ports are set up in parallel with the container.
     let links_first = record.config.host.sysctls.keys().any(|key| key.starts_with("net"));
     let ready = match bundled {
         Ok(()) if links_first => connect::apply(env, record, &nothing, &mut made.lease).await,
@@ -141,8 +142,8 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     for attacher in &input.attachers {
         attacher.connect(&shim).await;
     }
-    // The start time is taken before the start, because a short program ends before the shim's
-    // answer is read.
+    // The start time is taken before the start, because a short-lived program can exit before the
+    // shim's response is read.
     state.started_at = Some(crate::clock::now());
     shim.start().await.map_err(|err| start_error(&err))?;
     state.phase = Phase::Running;
@@ -159,7 +160,7 @@ async fn steps(input: &StartInput, made: &mut Made) -> Result<Started> {
     Ok(Started { shim, state, _layer_lock: layer_lock })
 }
 
-/// Everything that the shim needs: the network namespace, the addresses and the bundle.
+/// Creates everything that the shim needs: the network namespace, the addresses and the bundle.
 async fn make_bundle(input: &StartInput, state: &StateRecord, made: &mut Made) -> Result<()> {
     let StartInput { env, record, .. } = input;
     let Made { lease, joined: held, .. } = made;
@@ -193,7 +194,7 @@ fn start_error(err: &StartError) -> EngineError {
     EngineError::Start { exit_code: err.exit_code(), errno, reason: chain(err) }
 }
 
-/// An error of the shim's, with what was attempted.
+/// Wraps a shim error together with the action that was attempted.
 pub(crate) fn runtime_error(
     action: &'static str,
     id: ContainerId,
@@ -218,7 +219,7 @@ struct Prepared {
     hostname: String,
 }
 
-/// Layers, the user's number, and the sources of binds.
+/// Prepares the layers, the numeric user id, and the sources of bind mounts.
 async fn prepare(input: &StartInput) -> Result<Prepared> {
     let StartInput { env, record, dir, .. } = input;
     let is_fenced = record.config.fencing.is_some();
@@ -258,8 +259,8 @@ async fn prepare(input: &StartInput) -> Result<Prepared> {
     Ok(Prepared { lower, identity, names, hostname })
 }
 
-/// Ensures that a bind's source exists, creating it for the container's root if the short form
-/// calls for that. A volume's data is never recreated here.
+/// Ensures that a bind mount's source exists. If the short form requires it, the source is created,
+/// owned by the container's root user. A volume's data is never recreated here.
 pub(crate) fn check_source(point: &MountPoint, id_map: Option<&IdMap>) -> Result<()> {
     let path = Path::new(&point.source);
     // The path of a volume with a device is not checked, because a file server that hangs would
@@ -280,7 +281,7 @@ pub(crate) fn check_source(point: &MountPoint, id_map: Option<&IdMap>) -> Result
     }
 }
 
-/// Makes the directory of a bind for the container's root.
+/// Creates the source directory of a bind mount, owned by the container's root user.
 pub(crate) fn make_source(path: &Path, id_map: Option<&IdMap>) -> Result<()> {
     disk::create_dir_all(path, 0o755)?;
     let Some(IdMap { users, groups }) = id_map else { return Ok(()) };
@@ -288,9 +289,9 @@ pub(crate) fn make_source(path: &Path, id_map: Option<&IdMap>) -> Result<()> {
         .map_err(EngineError::disk("change the owner of", path))
 }
 
-/// Sets the owner of a new directory. The owner stays if the path has a symbolic link or the
-/// directory holds files, because another container may have planted the link or swapped the
-/// directory.
+/// Sets the owner of a new directory. The owner is left unchanged if the path contains a symbolic
+/// link or the directory contains files, because another container may have planted the link or
+/// swapped the directory.
 fn give_to(dir: &Path, user: Option<u32>, group: Option<u32>) -> std::io::Result<()> {
     let how = OpenHow::new()
         .flags(OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
@@ -306,7 +307,7 @@ fn give_to(dir: &Path, user: Option<u32>, group: Option<u32>) -> std::io::Result
     std::os::unix::fs::fchown(&opened, user, group)
 }
 
-/// The paths are valid while `held` exists.
+/// Returns the paths of the namespaces to join. They are valid only while `held` exists.
 async fn joined_namespaces(
     env: &Env,
     record: &ContainerRecord,
@@ -383,7 +384,7 @@ fn spec(
     })
 }
 
-/// The files of /etc, `config.json` and `shoal.json`.
+/// Writes the files for /etc, `config.json` and `shoal.json`.
 async fn write_bundle(
     input: &StartInput,
     lower: Vec<PathBuf>,
@@ -440,7 +441,7 @@ pub(crate) struct Ended {
     /// See [`Bundle::read_kills`].
     pub(crate) kills: Option<KillCounts>,
     pub(crate) fenced: bool,
-    /// Whether the shim has vanished, so that the code is made up.
+    /// Whether the shim has vanished, in which case the exit code is a placeholder.
     pub(crate) lost: bool,
     pub(crate) at: Timestamp,
 }

@@ -17,7 +17,7 @@ use crate::info::ContainerStatus;
 use actix::SpawnHandle;
 use shoal_runtime::ShimHandle;
 
-/// Where a container is in its life.
+/// The lifecycle state of a container.
 pub(super) enum State {
     /// The container has never run.
     Created,
@@ -29,29 +29,30 @@ pub(super) enum State {
     Exited,
     /// The container's directory is being deleted.
     Removing,
-    /// A removal has failed. The only way on is another removal.
+    /// A removal has failed. The only possible operation is another removal.
     Dead,
 }
 
 /// One run of a container, from its start until its first process ends.
 pub(super) struct Run {
     pub(super) shim: ShimHandle,
-    /// Counts from 1. Lets the actor ignore a probe result that belongs to an earlier run.
+    /// The run's number, starting at 1. It lets the actor ignore a probe result that belongs to an
+    /// earlier run.
     pub(super) number: u64,
     /// Whether an earlier engine started this run.
     pub(super) adopted: bool,
     pub(super) stop: StopRequest,
     /// The task that runs the health check.
     pub(super) prober: Option<tokio::task::AbortHandle>,
-    /// The task that looks after the run's memory.
+    /// The task that monitors the run's memory.
     pub(super) memory_watch: Option<tokio::task::AbortHandle>,
-    /// Kept from the first probe on, so that the container can't stop its probes by spoiling its
+    /// Cached at the first probe, so that the container can't break its probes by corrupting its
     /// `/etc/passwd`.
     pub(super) probe_site: Option<ProbeSite>,
 }
 
-/// Whether a user has asked for the end of a run. A request never replaces one that is later in
-/// this list, because `restart` escalates to a plain kill when the grace period is over.
+/// Whether a user has requested that a run stop. A request never replaces a variant that comes
+/// later in this enum, because `restart` escalates to a plain kill when the grace period is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum StopRequest {
     /// Nobody has asked for a stop, so the restart policy and `--rm` decide what follows.
@@ -77,7 +78,7 @@ impl Run {
 }
 
 impl State {
-    /// The state of a container that has no run and waits for nothing.
+    /// Returns the state of a container that is not running and has no pending start.
     pub(super) const fn stopped(has_run: bool) -> Self {
         if has_run { Self::Exited } else { Self::Created }
     }

@@ -1,7 +1,7 @@
 //! Open streams of containers and execs.
 //!
-//! All state is in fields, never in a future. Any call can be cancelled, and the stream can move to
-//! another process.
+//! All stream state is kept in fields, never in a future. Any call can therefore be cancelled, and
+//! the stream can be moved to another process.
 
 use crate::container::exec_output::{ExecPipe, Exited};
 use crate::error::{EngineError, Result, chain};
@@ -18,21 +18,21 @@ use std::io;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::oneshot;
 
-/// How long the end of the output waits for the engine to report the exit. The wait is bounded,
-/// because output can also end while its container runs on.
+/// How long the end of the output is delayed until the engine reports the exit. The wait is
+/// limited, because output can also end while the container keeps running.
 const REPORT_WAIT_MAX: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// An attached client's two directions.
+/// The input and output streams of an attached client.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AttachStreams {
     /// `None` when standard input was not attached.
     pub stdin: Option<Input>,
     pub output: Output,
-    /// Everything comes as [`StdStream::Stdout`], raw.
+    /// Whether there is a terminal. If so, all output arrives raw, as [`StdStream::Stdout`].
     pub tty: bool,
 }
 
-/// Bytes into a container or an exec.
+/// The input stream of a container or an exec.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Input {
     /// Yields the connection when the container starts.
@@ -74,10 +74,10 @@ impl Input {
         self.ended
     }
 
-    /// Sends what is queued. Waits while the program has not started or does not read.
+    /// Sends the queued input. Waits while the program has not started or is not reading.
     ///
     /// # Errors
-    /// When the program takes no more input.
+    /// Fails if the program accepts no more input.
     pub async fn flush(&mut self) -> io::Result<()> {
         if !self.unsent.is_empty() {
             if let Some(pending) = &mut self.pending {
@@ -104,7 +104,8 @@ impl Input {
     }
 }
 
-/// Bytes out of a container or an exec. The fields are read in order.
+/// The output stream of a container or an exec. The sources in its fields are read in declaration
+/// order.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Output {
     pub(crate) message: Option<OutputChunk>,
@@ -114,8 +115,9 @@ pub struct Output {
     pub(crate) pending: Option<oneshot::Receiver<Result<AttachOutput>>>,
     pub(crate) live: Option<AttachOutput>,
     pub(crate) exec: Option<ExecOutput>,
-    /// Closes when the engine has reported the end of the run. Clients inspect the container as
-    /// soon as the output ends. It yields a last line if the run, or the exec, was killed.
+    /// Closes when the engine has reported the end of the run. The output waits for this, because
+    /// clients inspect the container as soon as the output ends. If the run or the exec was killed,
+    /// it yields a final line.
     #[serde(skip)]
     pub(crate) reported: Option<oneshot::Receiver<OutputChunk>>,
 }
@@ -141,7 +143,7 @@ impl Output {
         if let Some(pending) = &mut self.pending {
             let connected = pending.await;
             self.pending = None;
-            // Without a sender, the container was removed or its start failed.
+            // If the sender was dropped, the container was removed or its start failed.
             match connected.ok()? {
                 Ok(live) => self.live = Some(live),
                 Err(err) => return Some(Err(err)),
@@ -176,7 +178,8 @@ impl Output {
         stream::unfold(self, |mut output| async { Some((output.next().await?, output)) }).boxed()
     }
 
-    /// Whether its client will ask for an exec's exit code afterwards.
+    /// Returns whether this is an exec's output, whose client will request the exit code
+    /// afterwards.
     pub fn is_of_exec(&self) -> bool {
         self.exec.is_some()
     }
@@ -222,7 +225,8 @@ impl ExecOutput {
 pub struct Log {
     pub(crate) container: ContainerId,
     pub(crate) reader: LogStream,
-    /// Watches for the container's exit, to end a followed log once the engine has stopped.
+    /// Watches for the container's exit, so that a followed log still ends after the engine has
+    /// stopped.
     pub(crate) end: Option<EndWatch>,
 }
 

@@ -1,9 +1,10 @@
-//! Containers that still run although their records are lost.
+//! Handles strays: containers that are still running although their records are lost.
 //!
-//! Nothing says any more which task such a container belongs to, so the agent makes another. If
-//! that started on the same volume, two database servers would write the same files. So the kernel
-//! is asked which volumes the stray has mounted, and those are kept from other writers and from
-//! removal until it ends. It is never killed, because it may be a healthy database.
+//! Without its record, a stray can't be matched to its task, so the agent creates a replacement
+//! container. If the replacement started on the same volume, two database servers would write to
+//! the same files. So the engine queries the kernel for the volumes that the stray has mounted, and
+//! protects them from other writers and from removal until the stray exits. A stray is never
+//! killed, because it may be a healthy database.
 
 use super::env::Env;
 use crate::error::{EngineError, Result};
@@ -17,7 +18,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How often the engine looks whether a stray has ended.
+/// How often the engine checks whether a stray container has exited.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
 /// Guards the volumes of every running container of this engine that is not among the `known`.

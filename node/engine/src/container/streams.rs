@@ -19,12 +19,13 @@ pub(crate) struct PendingAttach {
 }
 
 impl PendingAttach {
-    /// Attaches the client before the first instruction, so that it misses nothing.
+    /// Attaches the client before the program starts executing, so that the client misses no
+    /// output.
     pub(crate) async fn connect(&self, shim: &ShimHandle) {
         self.deliver(connect(shim, self.options).await);
     }
 
-    /// Whether its client is still there.
+    /// Returns whether the client is still connected.
     pub(crate) fn is_awaited(&self) -> bool {
         self.replies.lock().as_ref().is_some_and(|(_, output)| !output.is_closed())
     }
@@ -64,7 +65,7 @@ pub(crate) async fn attach(
     Ok(streams)
 }
 
-/// Attaches to a container that is not started yet: the streams come alive with its start.
+/// Attaches to a container that has not started yet. The streams are connected when it starts.
 pub(crate) fn attach_later(options: AttachOptions, tty: bool) -> (PendingAttach, AttachStreams) {
     let (input_reply, input) = oneshot::channel();
     let (output_reply, output) = oneshot::channel();

@@ -1,4 +1,4 @@
-//! The supervisor: which containers there are, by id and by name.
+//! The supervisor, which tracks all containers by id and by name.
 
 use super::env::Env;
 use crate::actors::{AbortOnPanic, Arbiters, MAILBOX_CAPACITY, message};
@@ -20,24 +20,24 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Names that are tried before giving up.
+/// The maximum number of generated names to try before giving up.
 const NAME_ATTEMPTS_MAX: u32 = 16;
-/// Exec instances whose container is remembered.
+/// The maximum number of entries in the map from exec instances to their containers.
 const EXECS_MAX: usize = 16_384;
 
-/// A container that can be talked to.
+/// A handle for sending messages to a container.
 #[derive(Clone)]
 pub(crate) struct Entry {
     pub(crate) id: ContainerId,
     pub(crate) address: Addr<ContainerActor>,
     pub(crate) snapshots: watch::Receiver<Snapshot>,
-    /// True while no run is under way.
+    /// True while the container is not running.
     pub(crate) ended: watch::Receiver<bool>,
 }
 
 impl Entry {
-    /// Closes when the next end of a run is published, or the container is gone. It yields the
-    /// notice of a kill, if there is one.
+    /// Returns a receiver that closes when the container's next exit is published, or when the
+    /// container is removed. If the container was killed, the receiver yields the kill notice.
     pub(crate) fn next_exit(&self) -> tokio::sync::oneshot::Receiver<OutputChunk> {
         let (mut sender, receiver) = tokio::sync::oneshot::channel();
         let (mut snapshots, exits) = (self.snapshots.clone(), self.snapshots.borrow().exits);
@@ -59,7 +59,7 @@ impl Entry {
         Arc::clone(&self.snapshots.borrow().info)
     }
 
-    /// Sends a request to its actor, which ends when the container is removed.
+    /// Sends a request to the container's actor. The actor stops when the container is removed.
     pub(crate) async fn ask<T: Send + 'static, M>(&self, message: M) -> Result<T>
     where
         M: actix::Message<Result = Result<T>> + Send + 'static,
@@ -211,8 +211,8 @@ impl Handler<By<Create>> for Supervisor {
             let made = made.unwrap_or(Err(EngineError::WorkLost { what: "container creation" }));
             match made {
                 Ok(Made { parts, warnings }) => {
-                    // The event follows the registration, because a listener may ask for the
-                    // container at once.
+                    // The event is published after the registration, because a listener may query
+                    // the container immediately.
                     let event = actor.register(parts).info().event("create").by(author);
                     ctx.spawn(
                         crate::event::bus::publish(&actor.env.events, event).into_actor(actor),
@@ -228,7 +228,7 @@ impl Handler<By<Create>> for Supervisor {
     }
 }
 
-/// A container that an earlier engine left.
+/// Adopts a container that an earlier engine left behind.
 pub(crate) struct Adopt(pub(crate) ContainerParts);
 message!(Adopt => Entry);
 
@@ -282,7 +282,8 @@ impl Handler<Forget> for Supervisor {
     }
 }
 
-/// Another name for a container; the old one is free once the container has it on disk.
+/// Reserves a new name for a container. The old name is released once the new one has been written
+/// to disk.
 pub(crate) struct ReserveName {
     pub(crate) id: ContainerId,
     pub(crate) name: String,
@@ -304,7 +305,7 @@ impl Handler<ReserveName> for Supervisor {
     }
 }
 
-/// A name is free again.
+/// Releases a container name.
 pub(crate) struct FreeName(pub(crate) String);
 message!(FreeName => ());
 
@@ -316,7 +317,7 @@ impl Handler<FreeName> for Supervisor {
     }
 }
 
-/// An exec instance belongs to a container.
+/// Records which container an exec instance belongs to.
 pub(crate) struct NoteExec {
     pub(crate) exec: ExecId,
     pub(crate) container: ContainerId,
@@ -331,7 +332,7 @@ impl Handler<NoteExec> for Supervisor {
     }
 }
 
-/// The container of an exec instance.
+/// Finds the container of an exec instance.
 pub(crate) struct FindExec(pub(crate) ExecId);
 message!(FindExec => Result<Entry>);
 

@@ -1,7 +1,8 @@
-//! Ends a task without data that fills the node's last memory with files in a tmpfs.
+//! Kills a task without data that uses up the node's remaining memory with files in a tmpfs.
 //!
-//! The kernel counts such files for no process, and a kill frees them only if the whole container
-//! ends. So it would first drop the database's cache, and then kill healthy neighbours in vain.
+//! The kernel does not attribute tmpfs files to any process, and a kill frees them only if the
+//! whole container exits. Left alone, the kernel would first evict the database's page cache, and
+//! then kill healthy containers without freeing these files.
 
 use super::kills::GiveWay;
 use super::record::{ContainerDir, ContainerRecord};
@@ -11,20 +12,23 @@ use shoal_model::task::priority::Priority;
 use shoal_runtime::{Bundle, Groups, Memory, NodeGroup};
 use std::time::Duration;
 
-/// About the fastest that a program writes to a tmpfs. The next check comes before the memory can
-/// be gone at that rate, but its delay stays between `PAUSE_MIN` and `PAUSE_MAX`.
+/// The approximate maximum rate at which a program can write to a tmpfs. The next check is
+/// scheduled before the memory could run out at this rate, but its delay stays between `PAUSE_MIN`
+/// and `PAUSE_MAX`.
 const FILL_BYTES_PER_MS: u64 = 1 << 20;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// A task that has taken less than this part of the node's margin is not the cause.
+/// A task whose files have grown by less than the node's memory margin divided by this number is
+/// not considered the cause.
 const GROWTH_DIVISOR: u64 = 4;
 
 /// The size of a task's files when the node last had enough memory, or their smallest size since.
 struct Baseline(u64);
 
-/// Whether the container may be killed when memory runs low, and has more space for such files than
-/// the usual `/dev/shm`. The files of a build count against the limit that builds have.
+/// Returns whether the container may be killed when memory runs low, and has more tmpfs space than
+/// the default `/dev/shm`. Build steps are not watched, because their files count against the
+/// memory limit for builds.
 pub(super) fn is_watched(record: &ContainerRecord) -> bool {
     let host = &record.config.host;
     let has_tmpfs = record.mounts.iter().any(|point| point.kind == MountPointKind::Tmpfs);
@@ -34,12 +38,12 @@ pub(super) fn is_watched(record: &ContainerRecord) -> bool {
         && host.oom_score_adj >= 0
 }
 
-/// Follows one run of a container, and ends it through its first process if it has to be killed to
+/// Watches one run of a container, and kills its first process if the container has to be killed to
 /// free memory.
 pub(super) struct TmpfsWatch {
     pub(super) dir: ContainerDir,
     pub(super) first_pid: i32,
-    /// An earlier daemon has started the run, so the files that it has now are not new.
+    /// Whether an earlier daemon started the run. If so, its existing files don't count as growth.
     pub(super) is_adopted: bool,
     pub(super) actor: Recipient<GiveWay>,
 }
@@ -69,8 +73,8 @@ impl TmpfsWatch {
 }
 
 impl Baseline {
-    /// Takes a new reading, and tells whether the files have grown into the node's margin, and are
-    /// large enough to give it back.
+    /// Processes a new reading. Returns whether the files have grown into the node's memory margin,
+    /// and are large enough that freeing them would restore that margin.
     fn is_outgrown(&mut self, bytes: u64, memory: Memory) -> bool {
         let margin_bytes = memory.margin_bytes();
         if !memory.is_short() || bytes < self.0 {

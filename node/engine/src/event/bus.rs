@@ -1,4 +1,4 @@
-//! The actor that puts the engine's events into one order, and hands them to listeners.
+//! The actor that puts the engine's events into a single order, and delivers them to listeners.
 
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
 use crate::error::Result;
@@ -45,7 +45,8 @@ impl Handler<Publish> for EventBus {
     }
 }
 
-/// Is shown every event before any listener, beginning with the past ones. It must not block.
+/// Installs a tap that receives every event before any listener does, starting with the past
+/// events. The tap must not block.
 pub(crate) struct Tap(pub(crate) EventTap);
 message!(Tap => ());
 
@@ -82,8 +83,8 @@ impl Handler<CountListeners> for EventBus {
     }
 }
 
-/// Queues the event at once, so events keep the order of the calls. The future ends when the bus
-/// has it.
+/// Queues the event immediately, so that events keep the order of the calls. The future completes
+/// when the bus has received the event.
 pub(crate) fn publish(bus: &Addr<EventBus>, event: Event) -> impl Future<Output = ()> + use<> {
     // The address is cloned because each clone may queue one message even when the mailbox is full.
     let sent = bus.clone().send(Publish(event));

@@ -9,11 +9,11 @@ use crate::config::ContainerConfig;
 use shoal_model::ContainerId;
 use std::sync::Arc;
 
-/// The user who has asked for something: the name of a login, or `USER@NODE`. `None` if Shoal or a
-/// program has caused it.
+/// The user who made a request: a login name, or `USER@NODE`. It is `None` if Shoal or a program
+/// caused the event.
 pub type Author = Option<Arc<str>>;
 
-/// An event of this moment, with Docker's attributes of a container.
+/// Creates an event with the current time and Docker's container attributes.
 pub(crate) fn of_container(
     id: ContainerId,
     name: &str,

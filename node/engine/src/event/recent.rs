@@ -10,12 +10,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::broadcast;
 
-/// Events that can be replayed with `since`.
+/// The maximum number of events that can be replayed with `since`.
 const REPLAY_EVENTS_MAX: usize = 1024;
 /// The most bytes of text in the events that are kept for replay. Every event of a container
 /// repeats its labels, which may be long.
 const REPLAY_BYTES_MAX: usize = 16 << 20;
-/// Events that a listener may lag behind.
+/// The maximum number of events by which a listener may lag behind.
 const LISTENER_EVENTS_MAX: usize = 1024;
 
 /// Remembers the latest events, and forwards new ones to listeners.
@@ -26,7 +26,8 @@ pub struct RecentEvents {
     sender: broadcast::Sender<Arc<Event>>,
 }
 
-/// One listener's share of [`RecentEvents`]. No event falls between the past ones and the new ones.
+/// One listener's subscription to [`RecentEvents`]. No event is lost between the past events and
+/// the new ones.
 #[derive(Debug)]
 pub struct Subscription {
     filter: EventFilter,
@@ -68,10 +69,10 @@ impl RecentEvents {
         self.sender.receiver_count()
     }
 
-    /// Subscribes to new events, and to the remembered ones if the filter names a time.
+    /// Subscribes to new events, and also to the buffered events if the filter specifies a time.
     ///
     /// # Errors
-    /// The filter has an unknown key.
+    /// Fails if the filter has an unknown key.
     pub fn subscribe(&self, filter: EventFilter) -> Result<Subscription> {
         let is_unknown = |key: &&String| !EVENT_FILTER_KEYS.contains(&key.as_str());
         if let Some(key) = filter.filters.keys().find(is_unknown) {
@@ -84,7 +85,8 @@ impl RecentEvents {
 }
 
 impl Subscription {
-    /// The time before which this subscription has no event.
+    /// Returns the time of this subscription's oldest event, or the current time if it has no past
+    /// events.
     pub fn horizon(&self) -> Timestamp {
         self.past.iter().map(|event| event.time).min().unwrap_or_else(crate::clock::now)
     }
@@ -105,8 +107,8 @@ impl Subscription {
                 }
             }
         });
-        // The deadline only ends the waiting. Past events are delivered in full, however long that
-        // takes.
+        // The deadline only stops the wait for new events. Past events are delivered in full,
+        // however long that takes.
         let live = match left {
             None => live.boxed(),
             Some(left) => live.take_until(tokio::time::sleep(left)).boxed(),

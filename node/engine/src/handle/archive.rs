@@ -1,5 +1,5 @@
-//! Files in and out of a container (`docker cp`). Every path is resolved by the kernel inside the
-//! container's root.
+//! Copies files into and out of a container (`docker cp`). The kernel resolves every path inside
+//! the container's root.
 
 mod place;
 mod stopped;
@@ -22,7 +22,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::io::AsyncRead;
 
-/// How a container sees an id that it has no mapping for.
+/// The id that a container sees for a user or group that is not mapped into it.
 const NOBODY: u32 = 65_534;
 
 impl EngineHandle {
@@ -79,8 +79,8 @@ impl EngineHandle {
         let (info, root) = place::current(env, &entry).await?;
         let path = path.to_owned();
         if info.state.pid == 0 {
-            // A copy into a stopped container must pass the volumes' gates, because what is written
-            // to a volume after the last pass of its move would be lost.
+            // A copy into a stopped container must pass the volumes' gate checks, because data
+            // written to a volume after the final pass of its move would be lost.
             env.gates.check(&info.mounts, true)?;
         }
         let lock = (info.state.pid == 0).then_some(lock);
@@ -122,7 +122,7 @@ impl EngineHandle {
                         .saturating_mul(1_000_000_000)
                         .saturating_add(node.stat.st_mtime_nsec),
                 ),
-                // Links in a circle have no target, but can be copied.
+                // A symlink loop has no target, but the link itself can still be copied.
                 link_target: target.and_then(Result::ok).unwrap_or_default().display().to_string(),
             };
             Ok((place, node, stat))
@@ -130,8 +130,8 @@ impl EngineHandle {
         .await
     }
 
-    /// Runs blocking `work` with the container's devices and images mounted, to its end even if the
-    /// client goes away.
+    /// Runs blocking `work` with the container's devices and images mounted. The work runs to
+    /// completion even if the client disconnects.
     async fn with_mounts<T: Send + 'static>(
         &self,
         info: Arc<ContainerInfo>,
@@ -143,8 +143,8 @@ impl EngineHandle {
     }
 }
 
-/// For a remapped container, `work` gets a thread of its own that creates files as the container's
-/// root.
+/// For a container with remapped users, `work` runs on a dedicated thread that creates files as the
+/// container's root user.
 fn as_container_root(place: &RootedPath, work: impl FnOnce() -> Result<()> + Send) -> Result<()> {
     let Some(map) = &place.id_map else { return work() };
     let failed = |err| write_error(&place.path, err);

@@ -23,7 +23,7 @@ use tokio::sync::mpsc;
 const STUBS: [&str; 6] =
     ["/dev", "/proc", "/sys", "/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
 
-/// An archive on its way to a client.
+/// A tar archive that is streamed to a client.
 pub type TarStream = BoxStream<'static, io::Result<Bytes>>;
 
 /// The options of a commit.
@@ -158,7 +158,7 @@ impl EngineHandle {
         Ok((images, into_stream(tar)))
     }
 
-    /// The files of an image, for reading. With a directory they can be written too, and the
+    /// Mounts an image's files for reading. If `dir` is given, they are writable too, and the
     /// changes go to `dir/upper`.
     pub async fn mount_image(&self, image: &Image, dir: Option<&Path>) -> Result<Root> {
         let upper = dir.map(|dir| (dir.join("upper"), dir.join("work")));
@@ -177,15 +177,15 @@ impl EngineHandle {
         compare(self.engine.env.lower(image).await?, upper.to_owned(), Vec::new()).await
     }
 
-    /// The changes that a container has made to its image. Mount points that were made for it are
-    /// not among them.
+    /// Returns the changes that a container has made to its image, excluding the mount points that
+    /// were created for the container.
     pub async fn changes_of(&self, container: &ContainerInfo, image: &Image) -> Result<Comparison> {
         let targets = container.mounts.iter().map(|mount| mount.target.as_str());
         let stubs = STUBS.into_iter().chain(targets).map(PathBuf::from).collect();
         compare(self.engine.env.lower(image).await?, container.upper_dir.clone(), stubs).await
     }
 
-    /// The numbers of `user[:group]` in an image.
+    /// Resolves `user[:group]` to numeric ids in an image.
     pub async fn owner_in(&self, image: &Image, user: &str) -> Result<(u32, u32)> {
         let layers = Layers { lower: self.engine.env.lower(image).await?, upper: None };
         let identity =
@@ -199,7 +199,8 @@ async fn compare(lower: Vec<PathBuf>, upper: PathBuf, stubs: Vec<PathBuf>) -> Re
         let mut layers = Layers { lower, upper: None };
         let old = layers.mount()?;
         layers.lower.insert(0, upper.clone());
-        // A mount point is made where the links on its way lead, such as `/var/run`.
+        // The paths are resolved first, because a mount point is created wherever the symlinks in
+        // its path, such as `/var/run`, point to.
         let stubs = stubs.iter().flat_map(|stub| old.real_path(stub)).collect();
         Ok(Comparison {
             old,
@@ -211,7 +212,8 @@ async fn compare(lower: Vec<PathBuf>, upper: PathBuf, stubs: Vec<PathBuf>) -> Re
     .await
 }
 
-/// The configuration of a committed image. What comes from the parent is kept as it was written.
+/// The configuration of a committed image. Fields inherited from the parent image are kept
+/// verbatim.
 #[derive(Serialize)]
 struct Configuration<'a> {
     #[serde(flatten)]
@@ -244,7 +246,7 @@ fn configuration(parent: &Image, info: &ContainerInfo, commit: &Commit) -> Value
     }));
     let container = info.id.to_string();
     let config = &commit.settings.fields;
-    // Texts and JSON values always encode.
+    // Serializing strings and JSON values can't fail.
     serde_json::to_value(Configuration {
         platform: parent.machine(),
         created,

@@ -1,30 +1,30 @@
-//! A stop signal that comes before the program is ready for it.
+//! Handles a stop signal that arrives before the program has installed its signal handler.
 //!
-//! The kernel drops a signal for the first process of a container unless that has a handler
-//! (pid_namespaces(7)). A program that is stopped while it starts, or while its entry script runs,
-//! would go on for its whole grace period and then be killed.
+//! The kernel drops a signal sent to a container's first process unless that process has a handler
+//! for it (pid_namespaces(7)). A program that is stopped while it starts, or while its entrypoint
+//! script runs, would therefore keep running for its whole grace period and then be killed.
 
 use std::time::Duration;
 
-/// The time between two looks for the handler.
+/// The interval between checks for the signal handler.
 const LOOK_PERIOD: Duration = Duration::from_millis(100);
 
-/// A signal that its process would not notice now.
+/// A signal that the target process would not notice yet.
 pub(super) struct EarlySignal {
     pid: u32,
     number: i32,
 }
 
 impl EarlySignal {
-    /// Call this before the signal is sent. `None`: the process handles, blocks or ignores it, or
-    /// has ended.
+    /// Call this before the signal is sent. Returns `None` if the process handles, blocks or
+    /// ignores the signal, or has exited.
     pub(super) fn of(pid: u32, number: i32) -> Option<Self> {
         let signal = Self { pid, number };
         (!signal.is_in(&["SigCgt", "SigBlk", "SigIgn"])?).then_some(signal)
     }
 
-    /// Waits for `end`. If the process gets a handler for an early signal before that, `repeat`
-    /// runs once.
+    /// Waits for `end`. If the process installs a handler for the early signal in the meantime,
+    /// runs `repeat` once.
     pub(super) async fn repeat_until(signal: Option<Self>, repeat: impl Future, end: impl Future) {
         let repeating = async {
             if let Some(signal) = signal {
@@ -45,7 +45,7 @@ impl EarlySignal {
         }
     }
 
-    /// Whether one of these masks of proc_pid_status(5) has the signal.
+    /// Returns whether the signal is set in any of these masks from proc_pid_status(5).
     fn is_in(&self, masks: &[&str]) -> Option<bool> {
         let bit = 1_u64.checked_shl(u32::try_from(self.number).ok()?.checked_sub(1)?)?;
         // The file is read as bytes, because the name of the process need not be UTF-8.

@@ -1,4 +1,4 @@
-//! Holds up and ends containers that fill the disk. No volume is touched.
+//! Freezes and stops containers that fill the disk. Volumes are never touched.
 
 use crate::container::exec::ExplainExecKill;
 use crate::container::footprint::processes_of;
@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl EngineHandle {
-    /// Freezes a container until the result is dropped, and for `limit` at most. It still counts as
-    /// running. `None`: it does not run, or is frozen already.
+    /// Freezes a container until the result is dropped, but for at most `limit`. The container is
+    /// still reported as running. Returns `None` if it is not running, or is already frozen.
     pub fn hold_up(&self, id: ContainerId, limit: Duration) -> BoxFuture<'_, Option<Frozen>> {
         Box::pin(async move {
             let entry = self.entry(&id.to_string()).await.ok()?;
@@ -27,7 +27,8 @@ impl EngineHandle {
         })
     }
 
-    /// The sessions of those execs in `info` that have been started. Each exec leads its own.
+    /// Returns the session ids of the started execs in `info`. Each exec is the leader of its own
+    /// session.
     pub async fn exec_sessions(&self, info: &ContainerInfo) -> Vec<i64> {
         let mut sessions = Vec::new();
         for id in &info.exec_ids {
@@ -40,9 +41,9 @@ impl EngineHandle {
         sessions
     }
 
-    /// Kills those execs in `info` that have written much more than the others, or else all. Their
-    /// supervisors reap their children, so the container's own program notices nothing. Their
-    /// clients are told the `reason`.
+    /// Kills the execs in `info` that have written much more than the others, or all execs if none
+    /// stands out. The execs' supervisors reap their children, so the container's own program is
+    /// not affected. The execs' clients are told the `reason`.
     pub async fn kill_writing_execs(&self, info: Arc<ContainerInfo>, reason: &'static str) {
         let sessions = self.exec_sessions(&info).await;
         let Ok(entry) = self.entry(&info.id.to_string()).await else { return };
@@ -57,7 +58,7 @@ impl EngineHandle {
     /// Stops a container with its own signal and grace period, and with `reason` as its error.
     ///
     /// # Errors
-    /// It does not run, or does not end.
+    /// Fails if the container is not running, or does not exit.
     pub fn stop_because(&self, id: ContainerId, reason: &'static str) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let name = id.to_string();
@@ -69,7 +70,7 @@ impl EngineHandle {
     /// Kills a container if it runs, with `reason` as its error, and empties its writable layer.
     ///
     /// # Errors
-    /// It does not end, or its files can't be removed.
+    /// Fails if the container does not exit, or its files can't be removed.
     pub fn evict(&self, id: ContainerId, reason: &'static str) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move { self.entry(&id.to_string()).await?.ask(Evict(reason)).await })
     }

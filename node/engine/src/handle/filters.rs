@@ -1,4 +1,4 @@
-//! Checks of the filters of list and prune requests.
+//! Validates the filters of list and prune requests.
 
 use crate::error::{EngineError, Result};
 use shoal_model::Timestamp;
@@ -23,7 +23,7 @@ pub(crate) fn switch(filters: &Filters, key: &str) -> Result<Option<bool>> {
     }
 }
 
-/// Refuses unknown filters of a prune of containers; gives the time that `until` names.
+/// Rejects unknown filters in a container prune. Returns the time from the `until` filter.
 pub(crate) fn prune_filters(filters: &Filters) -> Result<Option<Timestamp>> {
     check_keys(filters, &["label", "label!", "until"])?;
     let Some(text) = filters.get("until").and_then(|values| values.first()) else {

@@ -1,7 +1,7 @@
 //! Keeps all containers from writing to some volumes for a bounded time.
 //!
-//! Nothing of this is recorded or published: the containers count as running, and their shims thaw
-//! them.
+//! These freezes are neither recorded nor published. The containers are still reported as running,
+//! and their shims thaw them.
 
 use crate::container::lifecycle::{GetShim, GetSteadyShim};
 use crate::handle::EngineHandle;
@@ -14,15 +14,16 @@ use tokio::time::{sleep, timeout};
 
 /// The longest wait for containers that are starting or stopping.
 const STEADY_WAIT_MAX: Duration = Duration::from_secs(120);
-/// The time for one look at the containers, during which other starts wait, and the pause after it.
+/// The time allowed for one check of the containers, during which other starts wait. The pause
+/// after each check has the same length.
 const STEADY_LOOK_TIME: Duration = Duration::from_millis(250);
 
-/// Why a volume did not stand still. Its containers run again.
+/// Why writes to a volume could not be kept frozen. The volume's containers are running again.
 #[derive(Debug, thiserror::Error)]
 pub enum FreezeError {
     #[error("the work took longer than {limit:?}")]
     Overrun { limit: Duration },
-    /// It was stopped, killed or fenced, or has exited. Another attempt may succeed.
+    /// The container was stopped, killed or fenced, or has exited. Another attempt may succeed.
     #[error("container `{container}` did not stay frozen: {reason}")]
     Broken { container: String, reason: String },
     #[error("container `{container}` is still starting or stopping after {STEADY_WAIT_MAX:?}")]
@@ -36,12 +37,12 @@ pub enum FreezeError {
 }
 
 impl EngineHandle {
-    /// Runs `work` while every container that mounts one of the volumes is frozen and none starts
-    /// on them. Also returns for how long containers were frozen. At `limit`, or when this is
-    /// dropped, they are thawed and `work` is dropped.
+    /// Runs `work` while every container that mounts one of the volumes is frozen, and no container
+    /// can start on them. Also returns how long the containers were frozen. When `limit` is reached
+    /// or this future is dropped, the containers are thawed and `work` is dropped.
     ///
     /// # Errors
-    /// A volume did not stand still for all of `work`.
+    /// Fails if a volume did not stay frozen for the whole duration of `work`.
     pub async fn while_frozen<T>(
         &self,
         volumes: &[&str],

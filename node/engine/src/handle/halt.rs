@@ -1,4 +1,4 @@
-//! Ends containers for a machine that shuts down, and for a daemon without live restore.
+//! Stops containers when the machine shuts down, or when a daemon without live restore stops.
 //!
 //! Signals go straight to the shims. This does not count as a stop by the user, so restart policies
 //! bring the containers back.
@@ -18,14 +18,14 @@ use tokio::time::{Instant, sleep, timeout};
 
 impl EngineHandle {
     /// Stops every container, and refuses starts from now on. Gives up after `wait_max`, but never
-    /// before a container has had its own stop timeout. Within that time, a task stops after those
-    /// that depend on its service.
+    /// before each container's own stop timeout has elapsed. Within that time, a task is stopped
+    /// after the tasks that depend on its service.
     pub fn stop_all(&self, wait_max: Duration) -> BoxFuture<'_, Result<()>> {
         self.engine.env.closing.store(true, Ordering::SeqCst);
         Box::pin(async move {
             let entries = self.engine.supervisor.send(All).await?;
             let infos: Vec<_> = entries.iter().map(Entry::info).collect();
-            // The grace period of a container that does not run extends no deadline.
+            // The grace period of a container that is not running does not extend the deadline.
             let grace = |info: &ContainerInfo| match info.state.pid {
                 0 => Duration::ZERO,
                 _ => self.grace(info),
@@ -42,7 +42,7 @@ impl EngineHandle {
         })
     }
 
-    /// Stops the containers that began before `boot`: an earlier daemon has left them running.
+    /// Stops the containers that started before `boot`, which an earlier daemon has left running.
     pub fn stop_leftovers(&self, boot: shoal_model::Timestamp) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let mut entries = self.engine.supervisor.send(All).await?;
@@ -63,14 +63,14 @@ impl EngineHandle {
         }
     }
 
-    /// Waits for the `ends` of the containers that stop first, unless that would cost this one a
-    /// part of its grace period.
+    /// Waits on `ends` for the containers that must stop first, but not so long that this container
+    /// would lose part of its grace period.
     async fn await_turn(&self, entry: &Entry, turn: &Turn, ends: &[watch::Sender<bool>]) {
         let others = turn.after.iter().filter_map(|index| ends.get(*index));
         let others = join_all(others.map(|end| async move {
             drop(end.subscribe().wait_for(|has_ended| *has_ended).await);
         }));
-        // A fenced container is killed at the end of its lease, unless that is renewed.
+        // A fenced container is killed when its lease expires, unless the lease is renewed.
         let lease_runs_out = async {
             while let Ok(Some(fencing)) = entry.ask(GetFencing).await {
                 let left = Duration::from_nanos(fencing.deadline_boottime_ns)
@@ -94,8 +94,8 @@ impl EngineHandle {
 
     /// Sends the stop signal once `turn` has come.
     async fn halt(&self, entry: &Entry, wait_max: Duration, turn: BoxFuture<'_, ()>) {
-        // The actor answers only once a start that is under way has finished, so a starting
-        // container is stopped too.
+        // The actor responds only after any start in progress has finished, so a starting container
+        // is stopped too.
         let Ok(Ok(shim)) = entry.address.send(Halt).await else {
             return;
         };

@@ -1,4 +1,4 @@
-//! Frees streams and execs from a stopping engine, so that another process can carry them on.
+//! Detaches streams and execs from a stopping engine, so that another process can take them over.
 
 use crate::container::exec::ReleaseExecs;
 use crate::container::kept_exec::KeptExec;
@@ -10,8 +10,8 @@ use shoal_model::ContainerId;
 use shoal_runtime::EndWatch;
 
 impl EngineHandle {
-    /// A wait for the end of the current run that needs no engine. `None` if the container does not
-    /// run.
+    /// Returns a watch for the end of the current run that works without the engine. Returns `None`
+    /// if the container is not running.
     pub async fn watch_end(&self, id: ContainerId) -> Option<EndWatch> {
         self.entry(&id.to_string()).await.ok()?.address.send(WatchEnd).await.ok()?
     }
@@ -27,8 +27,8 @@ impl EngineHandle {
     pub async fn release_execs(&self) -> Vec<KeptExec> {
         let mut kept = Vec::new();
         let entries = self.engine.supervisor.send(All).await.unwrap_or_default();
-        // Only containers with execs are asked, so that an actor that is busy with a slow start
-        // does not hold up the daemon's exit for nothing.
+        // Only containers with execs are queried, so that an actor that is busy with a slow start
+        // does not needlessly delay the daemon's exit.
         for entry in entries.iter().filter(|entry| entry.snapshots.borrow().has_execs) {
             kept.extend(entry.address.send(ReleaseExecs).await.unwrap_or_default());
         }

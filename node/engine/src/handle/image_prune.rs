@@ -16,7 +16,7 @@ impl EngineHandle {
     /// image in `needs` keeps all of its names.
     ///
     /// # Errors
-    /// The files of an image can't be removed, or the engine stops.
+    /// Fails if an image's files can't be removed, or if the engine is stopping.
     pub async fn prune_images(
         &self,
         select: &(dyn Fn(&Image) -> bool + Sync),
@@ -53,8 +53,8 @@ impl EngineHandle {
     }
 }
 
-/// `used` holds the names that containers were created with. An image without any name goes by its
-/// id.
+/// Returns the names of an image that may be removed. `used` contains the names that containers
+/// were created with. An image without any name is identified by its id.
 fn removable_names(image: &Image, in_use: bool, used: &[String]) -> Vec<String> {
     if image.repo_tags.is_empty() && image.repo_digests.is_empty() {
         return vec![image.id.to_string()];

@@ -1,5 +1,5 @@
-//! Looks at a running container from within: a connection to one of its ports, a command that
-//! probes it.
+//! Probes a running container from the inside, by connecting to one of its ports or running a
+//! command in it.
 
 use crate::config::NetworkMode;
 use crate::container::health::{GetProbeSite, probe_process, run_probe};
@@ -15,20 +15,21 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
 
 impl EngineHandle {
-    /// Connects to a TCP port from the container's own network namespace: on loopback, or else on
-    /// one of its addresses. The inner error is the container's answer.
+    /// Connects to a TCP port from the container's own network namespace, on loopback or else on
+    /// one of the container's addresses. The inner error is the result of the connection attempt
+    /// inside the container.
     ///
     /// # Errors
-    /// The container does not run, or this machine has no socket to spare. That says nothing about
-    /// its program.
+    /// Fails if the container is not running, or if this machine can't create another socket. Such
+    /// an error says nothing about the container's program.
     pub async fn connect_inside(&self, name: &str, port: u16) -> Result<io::Result<TcpStream>> {
         let mut left = Duration::MAX;
         self.connect_within(name, port, false, &mut left).await
     }
 
-    /// As [`Self::connect_inside`]. Only the waits for the container use up `left`, not this
-    /// daemon's own work. `as_client` leaves out loopback, which no client can reach, if the
-    /// container has an address.
+    /// Like [`Self::connect_inside`], with a time budget. Only time spent waiting for the container
+    /// is subtracted from `left`, not this daemon's own work. If `as_client` is set and the
+    /// container has an address, loopback is skipped, because no client can reach it.
     ///
     /// # Errors
     /// As [`Self::connect_inside`].
@@ -73,8 +74,9 @@ impl EngineHandle {
             };
             *left = left.saturating_sub(start.elapsed());
             let failure = match answer {
-                // A socket that happens to get the port that it dials is connected to itself.
-                // Nothing listens there, so this counts as refused.
+                // A socket whose ephemeral port happens to equal the target port connects to
+                // itself. Nothing is listening on that port, so this counts as a refused
+                // connection.
                 Ok(stream) if stream.local_addr().is_ok_and(|own| own == place) => {
                     io::ErrorKind::ConnectionRefused.into()
                 }
@@ -89,7 +91,8 @@ impl EngineHandle {
     /// Runs a command as a health check is run: without events, and killed after `limit`.
     ///
     /// # Errors
-    /// The container does not run, or its shim is at fault. That says nothing about its program.
+    /// Fails if the container is not running, or if its shim has failed. Such an error says nothing
+    /// about the container's program.
     pub async fn probe(
         &self,
         name: &str,
@@ -102,12 +105,13 @@ impl EngineHandle {
         run_probe(&site, cmd, limit).await.ok_or_else(idle)
     }
 
-    /// Runs a command without events, and returns its exit code and the start of its output. It is
-    /// killed when `give_up` yields the reason for that. Unlike a probe, it also counts if the
-    /// container was frozen meanwhile.
+    /// Runs a command without publishing events, and returns its exit code and the start of its
+    /// output. If `give_up` completes, the command is killed for the reason that it yields. Unlike
+    /// a probe's result, the result is valid even if the container was frozen meanwhile.
     ///
     /// # Errors
-    /// The container does not run, or the command could not start or was given up.
+    /// Fails if the container is not running, or if the command could not start or was aborted
+    /// through `give_up`.
     pub async fn run_command(
         &self,
         name: &str,

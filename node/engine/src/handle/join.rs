@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 /// The networks of the cluster.
 impl EngineHandle {
-    /// Gives the node an overlay. Running containers are registered with it first; then containers
-    /// may be attached.
+    /// Connects the engine to the node's overlay. Running containers are registered with the
+    /// overlay first, and only then may containers be attached.
     ///
     /// # Errors
     /// When the engine stops.
@@ -38,16 +38,17 @@ impl EngineHandle {
         })
     }
 
-    /// The node is in a cluster and can't have its networks: containers that need one are refused
-    /// with `reason`.
+    /// Records that the node is in a cluster but can't use the cluster's networks. Containers that
+    /// need one are refused with `reason`.
     pub fn refuse_overlay(&self, reason: String) {
         self.engine.env.overlay.refuse(reason);
     }
 
-    /// The node has left its cluster. Containers run on without the cluster's networks.
+    /// Disconnects the overlay after the node has left its cluster. Containers keep running without
+    /// the cluster's networks.
     ///
     /// # Errors
-    /// When the record of addresses to give back can't be written.
+    /// Fails if the record of addresses to release can't be written.
     pub fn leave_overlay(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let overlay = &self.engine.env.overlay;

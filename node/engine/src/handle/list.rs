@@ -58,12 +58,12 @@ pub(crate) fn select(
 
 /// Values computed once for a whole list.
 struct Known {
-    /// Image ids that `ancestor` names.
+    /// The image ids that the `ancestor` filter selects.
     ancestors: Vec<String>,
     names: NamePatterns,
 }
 
-/// Creation times between which a container must be.
+/// The range in which a container's creation time must lie.
 struct Bounds {
     after: Option<Timestamp>,
     before: Option<Timestamp>,
@@ -90,7 +90,8 @@ impl Bounds {
     }
 }
 
-/// Image ids that `ancestor` names, and those of all images that were built on them here.
+/// Returns the ids of the images in the `ancestor` filter, and of all images that were built from
+/// them on this node.
 fn ancestors(filter: &ListFilter, images: &ImageStore) -> Vec<String> {
     let names = filter.filters.get("ancestor").into_iter().flatten();
     let mut ids: Vec<_> =
@@ -159,7 +160,8 @@ fn matches_key(info: &ContainerInfo, key: &str, values: &[String], known: &Known
             let is_task = info.config.owner.task().is_some();
             any(&|value| matches!(value.as_str(), "true" | "1") == is_task)
         }
-        // `before` and `since` are the bounds. `isolation` excludes nothing on Linux, as in Docker.
+        // `before` and `since` are checked separately, as the time bounds. `isolation` excludes
+        // nothing on Linux, as in Docker.
         _ => true,
     }
 }
@@ -185,12 +187,12 @@ fn check_value(key: &str, value: &str) -> Result<()> {
 /// Bytes that the compiled patterns of one filter may take together: 4 MiB.
 const PATTERN_BYTES_MAX: usize = 4 << 20;
 
-/// Escapes and classes in the patterns of one filter. Each can stand for thousands of characters
-/// before [`PATTERN_BYTES_MAX`] applies.
+/// The maximum number of escapes and character classes in the patterns of one filter. Each can
+/// expand to thousands of characters before [`PATTERN_BYTES_MAX`] is checked.
 const CLASSES_MAX: usize = 1_024;
 
-/// The regular expressions of a `name` filter; none match everything. They match anywhere unless
-/// anchored.
+/// The regular expressions of a `name` filter. An empty set matches every name. A pattern matches
+/// anywhere in the name unless it is anchored.
 #[derive(Debug)]
 pub struct NamePatterns(RegexSet);
 
@@ -217,7 +219,8 @@ impl NamePatterns {
         self.0.is_empty() || self.0.is_match(name)
     }
 
-    /// Docker's containers have a slash before the name, and their patterns may have it or not.
+    /// Matches a container name. Docker's container names start with a slash, which patterns may or
+    /// may not include.
     fn match_container(&self, name: &str) -> bool {
         self.matches(name) || self.matches(&format!("/{name}"))
     }
@@ -237,7 +240,7 @@ fn port_range(text: &str) -> Option<(std::ops::RangeInclusive<u16>, &str)> {
     Some((first.parse().ok()?..=last.parse().ok()?, protocol))
 }
 
-/// Every one of `key` or `key=value` holds.
+/// Returns whether the labels match every `key` or `key=value` in `wanted`.
 pub(crate) fn labels_match(labels: &Labels, wanted: &[String]) -> bool {
     wanted.iter().all(|request| match request.split_once('=') {
         Some((key, value)) => labels.get(key).is_some_and(|known| known == value),

@@ -71,7 +71,7 @@ impl EngineHandle {
     /// Recovers the state of an earlier engine, cleans up its unfinished work, and starts.
     ///
     /// # Errors
-    /// When a directory can't be used, or the local networks can't be brought in order.
+    /// Fails if a directory can't be used, or if the local networks can't be restored.
     pub fn start(options: EngineOptions) -> BoxFuture<'static, Result<Self>> {
         Box::pin(async move {
             let engine = Engine::start(options).await?;
@@ -79,8 +79,8 @@ impl EngineHandle {
         })
     }
 
-    /// A handle whose requests name `author` in their events. What follows from them, such as an
-    /// exit, has no author.
+    /// Returns a handle whose requests record `author` in their events. Events that follow from
+    /// those requests, such as an exit, have no author.
     #[must_use]
     pub fn on_behalf_of(&self, author: &str) -> Self {
         Self { engine: self.engine.clone(), author: Some(author.into()) }
@@ -108,7 +108,7 @@ impl EngineHandle {
         Ok(entry)
     }
 
-    /// Makes a container. Without a name it gets a generated one.
+    /// Creates a container. If no name is given, one is generated.
     ///
     /// # Errors
     /// The request is invalid; no partial state remains.
@@ -124,19 +124,19 @@ impl EngineHandle {
     /// Starts a container.
     ///
     /// # Errors
-    /// [`EngineError::Start`] carries the exit code that `docker run` ends with; nothing of the
-    /// attempt is left.
+    /// [`EngineError::Start`] contains the exit code that `docker run` exits with. A failed start
+    /// leaves nothing behind.
     pub async fn start_container(&self, name: &str) -> Result<()> {
         let entry = self.controllable(name, "start").await?;
         refuse_second_run(&entry.info())?;
         entry.ask(self.by(Start)).await
     }
 
-    /// Asks a container to stop and kills it after the grace. `None`: the container's own grace and
-    /// signal.
+    /// Asks a container to stop, and kills it after the grace period. If the grace period or the
+    /// signal is `None`, the container's own setting is used.
     ///
     /// # Errors
-    /// `NotModified` when it does not run.
+    /// Fails with `NotModified` if the container is not running.
     pub async fn stop(
         &self,
         name: &str,
@@ -166,7 +166,7 @@ impl EngineHandle {
             Some(text) if !text.is_empty() => signal::parse(text)?,
             _ => info.config.stop_signal_number(),
         };
-        // A negative grace of the container's means for ever.
+        // A negative stop timeout in the container's configuration means no limit.
         let grace = match (grace, info.config.stop_timeout_s) {
             (Some(grace), _) => Some(grace),
             (None, None) => Some(self.engine.env.options.stop_timeout),
@@ -209,7 +209,7 @@ impl EngineHandle {
         let message = Signal { number, purpose: Purpose::Kill };
         let entry = self.entry(name).await?;
         entry.ask(self.by(message)).await?;
-        // As in Docker, the container has ended when the answer comes.
+        // As in Docker, a SIGKILL request returns only after the container has exited.
         if number == libc::SIGKILL
             && tokio::time::timeout(KILL_TIMEOUT, end_of_run(&entry)).await.is_err()
         {
@@ -218,8 +218,8 @@ impl EngineHandle {
         Ok(())
     }
 
-    /// Stops if it runs, then starts. One that [runs once](ContainerConfig::runs_once) is only
-    /// stopped, and its task gets a new container.
+    /// Stops the container if it is running, and then starts it. A container that
+    /// [runs once](ContainerConfig::runs_once) is only stopped, and its task gets a new container.
     ///
     /// # Errors
     /// Any error from stopping or starting.
@@ -249,7 +249,7 @@ impl EngineHandle {
     /// Freezes a container's processes.
     ///
     /// # Errors
-    /// When it does not run or is frozen.
+    /// Fails if the container is not running or is already frozen.
     pub async fn pause(&self, name: &str) -> Result<()> {
         self.controllable(name, "pause").await?.ask(self.by(Freeze::On)).await
     }
@@ -265,7 +265,7 @@ impl EngineHandle {
     /// Renames a container.
     ///
     /// # Errors
-    /// When the name is bad or taken.
+    /// Fails if the name is invalid or already in use.
     pub async fn rename(&self, name: &str, new_name: &str) -> Result<()> {
         let entry = self.controllable(name, "rename").await?;
         let old = entry.info().name.clone();
@@ -289,8 +289,8 @@ impl EngineHandle {
         Ok(self.wait_begin(name, condition).await?.await)
     }
 
-    /// As [`EngineHandle::wait`], in two parts: once this returns, the wait is registered, and no
-    /// end is missed.
+    /// Like [`EngineHandle::wait`], but in two phases. Once this call returns, the wait is
+    /// registered, so no exit can be missed.
     ///
     /// # Errors
     /// An unknown container.
@@ -322,8 +322,8 @@ impl EngineHandle {
         })
     }
 
-    /// Waits until a container that still runs has another last kill than `known`. If the container
-    /// ends or is gone, this waits for ever.
+    /// Waits for an OOM kill other than `known` that the container survives. If the container exits
+    /// or is removed, this never completes.
     pub async fn survived_kill(&self, name: &str, known: Option<MemoryKill>) -> MemoryKill {
         let news = |now: &Snapshot| {
             let state = &now.info.state;
@@ -338,7 +338,8 @@ impl EngineHandle {
         std::future::pending().await
     }
 
-    /// The parent of this engine's containers, which knows how large the node is.
+    /// Returns the parent cgroup of this engine's containers, which also reports the node's
+    /// capacity.
     pub fn node_group(&self) -> &shoal_runtime::NodeGroup {
         &self.engine.env.node_group
     }
@@ -351,7 +352,7 @@ impl EngineHandle {
     /// Removes a container.
     ///
     /// # Errors
-    /// When it runs and `force` is not given.
+    /// Fails if the container is running and `force` is not set.
     pub async fn remove(&self, name: &str, options: RemoveOptions) -> Result<()> {
         let entry = self.entry(name).await?;
         if options.force && entry.info().state.status.is_active() {
@@ -390,7 +391,8 @@ impl EngineHandle {
         Ok(self.list_shared(filter).await?.into_iter().map(Arc::unwrap_or_clone).collect())
     }
 
-    /// Like [`Self::list`], without copies. A container has the same pointer until it changes.
+    /// Like [`Self::list`], but without copying. A container's `Arc` points to the same value until
+    /// the container changes.
     ///
     /// # Errors
     /// A bad filter.
@@ -403,7 +405,7 @@ impl EngineHandle {
     /// Reads the container's log.
     ///
     /// # Errors
-    /// When the driver keeps none.
+    /// Fails if the log driver keeps no log.
     pub fn logs<'a>(
         &'a self,
         name: &'a str,
@@ -427,8 +429,8 @@ impl EngineHandle {
         logs::read(&entry.info(), &options, entry.ended.clone())
     }
 
-    /// Attaches to a container's standard streams. Before the start the streams wait for it, so
-    /// that nothing is missed.
+    /// Attaches to a container's standard streams. If the container has not started yet, the
+    /// streams wait for its start, so that no output is missed.
     ///
     /// # Errors
     /// When the container is paused.
@@ -457,7 +459,7 @@ impl EngineHandle {
         Ok(live)
     }
 
-    /// Sets the size of its terminal, if it has one.
+    /// Sets the terminal size, if there is a terminal.
     ///
     /// # Errors
     /// When the container does not run.
@@ -509,7 +511,7 @@ impl EngineHandle {
         self.exec_entry(exec_id).await?.ask(InspectExec(id)).await
     }
 
-    /// Sets the size of its terminal, if it has one.
+    /// Sets the terminal size, if there is a terminal.
     ///
     /// # Errors
     /// When the container does not run.
@@ -518,10 +520,10 @@ impl EngineHandle {
         self.exec_entry(exec_id).await?.ask(ResizeExec { id, size }).await
     }
 
-    /// Changes limits or restart policy; warnings come back.
+    /// Changes the container's limits or restart policy, and returns any warnings.
     ///
     /// # Errors
-    /// A limit that is out of bounds, or that the kernel refuses.
+    /// Fails if a limit is out of range, or if the kernel rejects it.
     pub async fn update(&self, name: &str, update: ContainerUpdate) -> Result<Vec<String>> {
         let entry = self.controllable(name, "update").await?;
         let warnings = entry.address.send(self.by(Update(update))).await??;
@@ -534,10 +536,10 @@ impl EngineHandle {
         self.engine.env.policy()
     }
 
-    /// Replaces the defaults. Running processes keep theirs.
+    /// Replaces the defaults for containers. Running processes keep the old defaults.
     ///
     /// # Errors
-    /// A bad value; nothing changes then.
+    /// Fails if a value is invalid. Nothing is changed in that case.
     pub fn set_container_defaults(
         &self,
         defaults: crate::config::defaults::ContainerDefaults,
@@ -546,7 +548,7 @@ impl EngineHandle {
         Ok(())
     }
 
-    /// Sets until when a fenced container may run; `None`: for ever.
+    /// Sets the deadline until which a fenced container may run. `None` removes the deadline.
     ///
     /// # Errors
     /// When the deadline has passed already.
@@ -588,7 +590,7 @@ impl EngineHandle {
     }
 }
 
-/// Sends a stop signal; a container that has just ended is fine.
+/// Sends a stop signal. It is not an error if the container has just exited.
 async fn signal_or_gone(entry: &Entry, signal: By<Signal>) -> Result<()> {
     match entry.ask(signal).await {
         Err(EngineError::Conflict { .. } | EngineError::NoSuch { .. }) => Ok(()),
@@ -606,8 +608,8 @@ fn did_not_end(entry: &Entry) -> EngineError {
     EngineError::Unkillable { id: entry.id, waited: KILL_TIMEOUT }
 }
 
-/// Waits for the removal of a container with `--rm` that has ended, and stays only for the sake of
-/// its client.
+/// Speeds up and waits for the removal of an exited `--rm` container, which is being kept only so
+/// that its client can read the result.
 async fn hasten_removal(entry: &Entry) {
     let is_due = |now: &Snapshot| {
         let status = now.info.state.status;
@@ -617,13 +619,13 @@ async fn hasten_removal(entry: &Entry) {
     let mut snapshots = entry.snapshots.clone();
     if is_due(&snapshots.borrow()) {
         snapshots.borrow().awaited.notify_one();
-        // The caller reports anything that is left.
+        // A timeout is ignored here, because the caller reports any container that still exists.
         drop(tokio::time::timeout(KILL_TIMEOUT, snapshots.wait_for(|now| !is_due(now))).await);
     }
 }
 
-/// Waits until the present run has ended and given back all that it held. A later run does not
-/// count.
+/// Waits until the current run has ended and released all of its resources. Later runs are not
+/// waited for.
 async fn end_of_run(entry: &Entry) {
     let mut snapshots = entry.snapshots.clone();
     let before = snapshots.borrow().exits;

@@ -24,23 +24,25 @@ fn proxy_ports(is_used: bool) -> Vec<ListenPort> {
 }
 
 impl EngineHandle {
-    /// This daemon's dealings with the host's firewall.
+    /// Returns the controller through which this daemon manages the host's firewall.
     pub fn firewall(&self) -> FirewallController {
         self.engine.env.networks.firewall()
     }
 
-    /// Closes the cloud's metadata service to the containers of tasks that have not asked for it,
-    /// or opens it. This applies to running ones too, and later engines keep it.
+    /// Blocks or unblocks the cloud's metadata service for the containers of tasks that have not
+    /// requested access to it. The setting also applies to running containers, and persists across
+    /// engine restarts.
     ///
     /// # Errors
-    /// The packet filter or the disk refuses. The filter is written again within seconds.
+    /// Fails if the packet filter or the disk can't be written. The filter is rewritten within
+    /// seconds.
     pub async fn close_cloud_metadata(&self, closed: bool) -> Result<()> {
         self.engine.env.networks.close_cloud_metadata(closed).await
     }
 
-    /// Sentences about what the host's firewall stops: containers' traffic, and the ports that
-    /// running containers and the cluster's services publish here. Those about ports name the
-    /// command that opens them.
+    /// Returns warnings about what the host's firewall blocks: containers' traffic, and the ports
+    /// that running containers and the cluster's services publish on this node. Each warning about
+    /// ports includes the command that opens them.
     pub async fn firewall_warnings(&self) -> Vec<String> {
         let mut published = self.engine.env.networks.published_ports();
         let mut is_routed = false;
@@ -62,15 +64,14 @@ impl EngineHandle {
         self.engine.env.networks.firewall_warnings(published, proxy_ports(is_routed)).await
     }
 
-    /// Makes a local network. Returns its id, and a warning that may be empty.
+    /// Creates a local network. Returns its id, and a warning that may be empty.
     ///
     /// # Errors
-    /// A name, a subnet or a link that is taken; a bad option.
+    /// Fails if the name, a subnet or an interface is already in use, or if an option is invalid.
     pub async fn network_create(&self, request: NetworkCreate) -> Result<(String, String)> {
         let env = Arc::clone(&self.engine.env);
         let author = self.author.clone();
-        // The creation runs in a spawned task, so that a client that goes away does not stop it
-        // half-way.
+        // The creation runs in a spawned task, so that a client disconnect does not interrupt it.
         let work = shoal_spawn::spawn_on(&self.engine.env.runtime, async move {
             let (network, warning) = env.networks.create(request).await?;
             env.publish(event("create", &network).by(author)).await;
@@ -152,19 +153,21 @@ impl EngineHandle {
         Ok(self.members().await?.remove(network_id).unwrap_or_default())
     }
 
-    /// Brings a container into a network, at once if it runs, else with its next start.
+    /// Connects a container to a network: immediately if the container is running, and otherwise at
+    /// its next start.
     ///
     /// # Errors
-    /// When it can't be there, or gets no address.
+    /// Fails if the container can't join that network, or gets no address in it.
     pub async fn network_connect(&self, name: &str, request: NetworkRequest) -> Result<()> {
         self.change_networks(name, "connect", ChangeNetworks::Connect(Box::new(request))).await
     }
 
-    /// Takes a container out of the network that has any of `names`. With `force` also when no
-    /// manager takes the address back now; it stays with the container then.
+    /// Disconnects a container from the network that has any of `names`. With `force`, this
+    /// succeeds even if no manager can release the address now. The address then stays allocated to
+    /// the container.
     ///
     /// # Errors
-    /// When it is not in that network, or can't leave it.
+    /// Fails if the container is not in that network, or can't leave it.
     pub async fn network_disconnect(
         &self,
         name: &str,

@@ -1,4 +1,4 @@
-//! The rest of the engine's interface: images, volumes, events, facts.
+//! The rest of the engine's interface: images, volumes, events and system information.
 
 use crate::container::project_mounts::first_written;
 use crate::container::{recover, start};
@@ -36,8 +36,8 @@ fn reference(text: &str) -> Result<Reference> {
     })
 }
 
-/// Whether `reference` is the tag of a local image that has no digest from that repository, and so
-/// was only named on this node.
+/// Returns whether `reference` is the tag of a local image that has no digest from that repository.
+/// Such a tag was only assigned on this node.
 fn is_home_made(images: &[Image], reference: &Reference) -> bool {
     let name = reference.familiar();
     let repository = reference.familiar_name() + "@";
@@ -48,7 +48,7 @@ fn is_home_made(images: &[Image], reference: &Reference) -> bool {
 }
 
 impl EngineHandle {
-    /// Makes a directory for containers to bind, unless the path exists. This blocks the thread.
+    /// Creates a source directory for bind mounts, unless the path exists. This blocks the thread.
     ///
     /// # Errors
     /// The file system refuses.
@@ -69,10 +69,10 @@ impl EngineHandle {
         &self.engine.env.images
     }
 
-    /// Fetches an image; the same image asked for twice at once is fetched once.
+    /// Pulls an image. Concurrent pulls of the same image share one download.
     ///
     /// # Errors
-    /// The registry's answer, or why it can't be reached.
+    /// Returns the registry's error, or the reason why the registry can't be reached.
     pub async fn image_pull(
         &self,
         name: &str,
@@ -88,7 +88,7 @@ impl EngineHandle {
     /// Sends an image to the registry of `target`. Dropping the future ends the push.
     ///
     /// # Errors
-    /// The registry's answer, or why it can't be reached.
+    /// Returns the registry's error, or the reason why the registry can't be reached.
     pub async fn image_push(
         &self,
         image: &Image,
@@ -149,8 +149,8 @@ impl EngineHandle {
         }
     }
 
-    /// Asks a registry, `host[:port]`, whether it takes these credentials. `None`: it does; else
-    /// its answer.
+    /// Checks these credentials against a registry, given as `host[:port]`. Returns `None` if the
+    /// registry accepts them, and otherwise the registry's response.
     ///
     /// # Errors
     /// The name is invalid, or the registry can't be reached.
@@ -168,7 +168,7 @@ impl EngineHandle {
         }
     }
 
-    /// Takes in a docker-archive or OCI archive.
+    /// Loads images from a docker-archive or an OCI archive.
     ///
     /// # Errors
     /// The archive is invalid.
@@ -189,7 +189,7 @@ impl EngineHandle {
         Ok(images)
     }
 
-    /// Makes an image of a root file system.
+    /// Creates an image from a root file system archive.
     ///
     /// # Errors
     /// The archive, the name or a change is invalid.
@@ -216,7 +216,7 @@ impl EngineHandle {
         Ok(())
     }
 
-    /// Takes a name away, and with the last one the image.
+    /// Removes a name from an image. Removing the last name also deletes the image.
     ///
     /// # Errors
     /// When a container uses it.
@@ -292,10 +292,11 @@ impl EngineHandle {
 }
 
 impl EngineHandle {
-    /// Makes a volume; an existing one of the same name is given back.
+    /// Creates a volume. If a volume with the same name exists, that volume is returned.
     ///
     /// # Errors
-    /// A bad name, a plugin that is missing or fails, options that can't be honoured.
+    /// Fails if the name is invalid, the plugin is missing or fails, or the options can't be
+    /// honoured.
     pub async fn volume_create(&self, request: VolumeCreate) -> Result<VolumeInfo> {
         let VolumeCreate { name, driver, options, labels } = request;
         let request = VolumeRequest { driver, options, labels };
@@ -322,12 +323,13 @@ impl EngineHandle {
         self.engine.env.drivers.find(name).await.map_err(no_such_volume)
     }
 
-    /// The volume plugins that have answered. It never waits: a new plugin shows in a later call.
+    /// Returns the volume plugins that have responded so far. This never waits, so a new plugin
+    /// appears only in a later call.
     pub fn volume_plugins(&self) -> Vec<shoal_model::volume::VolumePlugin> {
         self.engine.env.drivers.plugins.known()
     }
 
-    /// Like [`Self::volume_list`], with the volumes that only their plugins know.
+    /// Like [`Self::volume_list`], but includes the volumes that are known only to their plugins.
     ///
     /// # Errors
     /// A bad filter.
@@ -337,7 +339,8 @@ impl EngineHandle {
         filter_volumes(volumes, &filters)
     }
 
-    /// The volumes that have a record here, by name; filters `name label dangling driver`.
+    /// Lists the volumes that have a record on this node, sorted by name. The filters are `name`,
+    /// `label`, `dangling` and `driver`.
     ///
     /// # Errors
     /// A bad filter.
@@ -359,8 +362,8 @@ impl EngineHandle {
         }
     }
 
-    /// Advice on how to free a volume that containers use. It is appended to Docker's error text,
-    /// which gives only their ids.
+    /// Returns advice on how to free a volume that containers are using. It is appended to Docker's
+    /// error text, which gives only the containers' ids.
     async fn how_to_free(&self, name: &str) -> String {
         let Ok(Ok(volume)) = self.engine.env.volumes.send(GetVolume(name.to_owned())).await else {
             return String::new();
@@ -410,8 +413,9 @@ impl EngineHandle {
             if !volume.used_by.is_empty() || !(every || volume.anonymous) || !wanted {
                 continue;
             }
-            // Under Compose, a project's data directory is no volume, and no prune touches it. One
-            // that no container has mounted here is known only by its name or its labels.
+            // A project's data directory is never pruned, because under Compose it is not a volume.
+            // If no container has mounted it on this node, it can be recognised only by its name or
+            // its labels.
             if volume.name.contains(&format!("_{VOLUME_KEY_PREFIX}"))
                 || volume.labels.contains_key(PATH_LABEL)
             {
@@ -478,20 +482,20 @@ impl EngineHandle {
         Ok(self.engine.env.events.send(bus::Listen(filter)).await??.into_stream())
     }
 
-    /// Shows `tap` the buffered events, and then each new one. It replaces an earlier tap.
+    /// Passes the buffered events to `tap`, and then each new event. This replaces any earlier tap.
     pub async fn tap_events(&self, tap: EventTap) {
         if self.engine.env.events.send(bus::Tap(tap)).await.is_err() {
             tracing::debug!("a tap came after the bus had stopped");
         }
     }
 
-    /// Offers `sink` the log of each removed container, just before its files are deleted. It may
-    /// block.
+    /// Passes the log of each removed container to `sink`, just before the container's files are
+    /// deleted. The sink may block.
     pub fn offer_removed_logs(&self, sink: RemovedLogSink) {
         self.engine.env.removed_log_sink.get_or_init(|| sink);
     }
 
-    /// Counts and facts of the machine.
+    /// Returns object counts and information about the machine.
     ///
     /// # Errors
     /// When the engine stops.
@@ -538,12 +542,12 @@ impl EngineHandle {
         log.with_defaults(&self.engine.env.options).check()
     }
 
-    /// Publishes an event in the name of this handle's author.
+    /// Publishes an event that is attributed to this handle's author.
     pub async fn announce(&self, event: Event) {
         self.engine.env.publish(event.by(self.author.clone())).await;
     }
 
-    /// Ends the actors. The containers live on.
+    /// Stops the actors. The containers keep running.
     pub async fn shutdown(&self) {
         self.engine.stop().await;
     }

@@ -25,10 +25,10 @@ impl EngineHandle {
         Ok(processes.unwrap_or_default())
     }
 
-    /// One sample of its use of resources.
+    /// Returns one sample of the container's resource usage.
     ///
     /// # Errors
-    /// A conflict when it does not run.
+    /// Fails with a conflict if the container is not running.
     pub async fn stats(&self, name: &str) -> Result<ContainerStats> {
         let entry = self.controllable(name, "read statistics of").await?;
         let shim = entry.ask(GetShim("cannot read statistics")).await?;
@@ -51,8 +51,8 @@ fn cgroups(shim: &ShimHandle) -> Result<Vec<PathBuf>> {
     bundle.read_cgroups().map_err(failed)
 }
 
-/// Builds a sample of statistics from the shim's answer. That answer's format is frozen, so the
-/// values that it lacks come from the control groups, which works with any shim version.
+/// Builds a statistics sample from the shim's response. The response format can't be changed, so
+/// the values that it lacks are read from the control groups. This works with any shim version.
 fn sample(stats: Stats, cgroups: &[PathBuf], memory_bytes: u64) -> ContainerStats {
     let read = |name: &str| {
         let found = cgroups.iter().find_map(|dir| std::fs::read_to_string(dir.join(name)).ok());

@@ -1,4 +1,4 @@
-//! What containers have written to the files of projects.
+//! Reports what containers have written to uploaded bind mounts.
 
 use crate::container::project_mounts::first_written;
 use crate::error::{EngineError, chain};

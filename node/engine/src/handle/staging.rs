@@ -1,5 +1,4 @@
-//! The engine's interface for moving and replacing the data of volumes. Every change can be
-//! repeated.
+//! The engine's interface for moving and replacing the data of volumes. Every change is idempotent.
 
 use crate::container::env::Env;
 use crate::disk::blocking;
@@ -17,7 +16,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl EngineHandle {
-    /// Makes an empty volume beside the others, or finds the one that an earlier call has made.
+    /// Creates an empty staged volume next to the regular volumes, or returns the one that an
+    /// earlier call has created.
     ///
     /// # Errors
     /// The disk is full, or this node can't give the volume its layout or options.
@@ -33,7 +33,8 @@ impl EngineHandle {
         self.on_volumes(|dir| dir.staged()).await
     }
 
-    /// Syncs a staged volume, and notes that it is whole. Only then can it be activated.
+    /// Syncs a staged volume, and marks it as complete (sealed). Only a sealed volume can be
+    /// activated.
     ///
     /// # Errors
     /// It does not exist, or the disk fails.
@@ -49,11 +50,12 @@ impl EngineHandle {
         self.on_volumes(move |dir| dir.unstage(operation)).await
     }
 
-    /// Gives a sealed volume its name. The volume that has this name is closed and kept as a
-    /// retained volume.
+    /// Activates a sealed volume under its final name. An existing volume with that name is closed
+    /// to containers, and kept as a retained volume.
     ///
     /// # Errors
-    /// There is no such sealed volume, or a container runs on the other one.
+    /// Fails if there is no such sealed volume, or if a container is running on the existing
+    /// volume.
     pub async fn volume_activate(&self, operation: OperationId) -> Result<()> {
         self.rearrange(move |env, dir, records| {
             let name = dir.sealed(operation)?.0.name;
@@ -65,8 +67,8 @@ impl EngineHandle {
         .await
     }
 
-    /// Makes the local volume `from` the data with this generation marker, under `name`. Another
-    /// volume with that name is kept as a retained volume.
+    /// Adopts the local volume `from`: renames it to `name`, and gives it this generation marker.
+    /// An existing volume with that name is kept as a retained volume.
     ///
     /// # Errors
     /// There is no such volume, or a container runs on one that would be renamed.
@@ -102,13 +104,14 @@ impl EngineHandle {
         self.on_volumes(|dir| dir.found()).await
     }
 
-    /// Is marked as changed whenever [`Self::volume_found`] may have another answer.
+    /// Returns a receiver that is marked as changed whenever the result of [`Self::volume_found`]
+    /// may have changed.
     pub fn volume_found_changes(&self) -> tokio::sync::watch::Receiver<()> {
         self.engine.env.volume_dir.2.changes.subscribe()
     }
 
-    /// Records the generation markers that the leader lists as its volumes' current data. No other
-    /// data with a generation marker is ever pruned.
+    /// Records the generation markers that the leader lists as the current data of its volumes.
+    /// Data with any other generation marker is never pruned.
     pub fn volume_confirm_markers(&self, stamps: BTreeSet<GenerationMarker>) {
         self.engine.env.volume_dir.2.confirmed.send_replace(stamps);
     }
@@ -125,8 +128,8 @@ impl EngineHandle {
         .await
     }
 
-    /// Closes a volume, and renames it to `NAME.aside-EPOCH`. Returns that name, under which it is
-    /// open again.
+    /// Closes a volume to containers, and renames it to `NAME.aside-EPOCH`. Returns the new name,
+    /// under which containers may use the volume again.
     ///
     /// # Errors
     /// There is no such volume, or a container runs on it.
@@ -140,7 +143,7 @@ impl EngineHandle {
         .await
     }
 
-    /// Gives a sealed volume the name `NAME.aside-EPOCH`, and returns it.
+    /// Renames a sealed volume to `NAME.aside-EPOCH`, and returns that name.
     ///
     /// # Errors
     /// There is no such sealed volume, or the disk fails.
@@ -153,7 +156,8 @@ impl EngineHandle {
     /// # Errors
     /// The disk can't be read.
     pub async fn volume_find_aside(&self, marker: GenerationMarker) -> Result<Option<String>> {
-        // A rename goes on when its caller is cancelled, so the search queues behind it.
+        // A rename continues even if its caller is cancelled, so the search is queued behind any
+        // rename in progress.
         self.rearrange(move |_, dir, _| dir.find_aside(marker)).await
     }
 
@@ -189,14 +193,15 @@ impl EngineHandle {
         .await
     }
 
-    /// Ends when a volume with this name may have been created or removed since this call.
+    /// Returns a future that completes when a volume with this name may have been created or
+    /// removed since this call.
     pub fn volume_changed(&self, name: &str) -> BoxFuture<'static, ()> {
         let name = name.to_owned();
         let mut changes = self.engine.env.volume_dir.1.subscribe();
         Box::pin(async move { while changes.recv().await.is_ok_and(|changed| changed != name) {} })
     }
 
-    /// Notes whose data a volume has.
+    /// Records the generation marker that identifies the volume's data.
     ///
     /// # Errors
     /// There is no such volume, or the disk fails.
@@ -205,8 +210,8 @@ impl EngineHandle {
         self.on_volumes(move |dir| dir.marker(&name, marker)).await
     }
 
-    /// Decides which containers may start on a volume, also after a reboot. Those that run are left
-    /// alone.
+    /// Sets which containers may start on a volume. The setting persists across reboots. Running
+    /// containers are not affected.
     ///
     /// # Errors
     /// There is no such volume, or the disk fails.
@@ -215,8 +220,8 @@ impl EngineHandle {
         self.rearrange(move |env, _, _| env.gates.set(&name, gate)).await
     }
 
-    /// Decides whether a container may start to write a volume while another does, also after a
-    /// reboot.
+    /// Sets whether a container may start as a writer of a volume while another container is
+    /// writing to it. The setting persists across reboots.
     ///
     /// # Errors
     /// There is no such volume, or the disk fails.
@@ -225,8 +230,8 @@ impl EngineHandle {
         self.rearrange(move |env, _, _| env.gates.set_one_writer(&name, has_one)).await
     }
 
-    /// Lets containers start on a volume with standby copies until the next reboot. After each
-    /// reboot they wait for another call.
+    /// Allows containers to start on a volume with standby copies, until the next reboot. After
+    /// each reboot, containers wait until this is called again.
     ///
     /// # Errors
     /// There is no such volume, or the disk fails.
@@ -267,7 +272,7 @@ impl EngineHandle {
         self.engine.env.gates.changed(name, known).await;
     }
 
-    /// Tells whether a container's volumes would let it start, provided that it is fenced.
+    /// Checks whether a container's volumes would allow it to start, assuming that it is fenced.
     ///
     /// # Errors
     /// [`EngineError::VolumeWithheld`], [`EngineError::StrayWriter`],
@@ -283,8 +288,8 @@ impl EngineHandle {
         Ok(())
     }
 
-    /// Returns `name` if a volume has it. A name from outside must pass this check before it
-    /// becomes part of a path.
+    /// Returns `name` if a volume with that name exists. An externally supplied name must pass this
+    /// check before it is used in a path.
     async fn known_volume(&self, name: &str) -> Result<String> {
         Ok(self.engine.env.volumes.send(GetVolume(name.to_owned())).await??.name)
     }
@@ -297,7 +302,8 @@ impl EngineHandle {
         blocking("work on volumes", move || work(&dir)).await
     }
 
-    /// The actor runs `work` to its end, in the order of the calls, even if the caller goes away.
+    /// Runs `work` in the volume actor. Calls run in order and to completion, even if the caller is
+    /// cancelled.
     async fn rearrange<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Env, &VolumeDir, &mut Records) -> Result<T> + Send + 'static,
@@ -312,7 +318,7 @@ impl EngineHandle {
     }
 }
 
-/// Closes a volume, and fails if a container still runs on it.
+/// Closes a volume to new containers, and fails if a container is still running on it.
 fn vacate(env: &Env, name: &str) -> Result<()> {
     env.gates.set(name, Gate::Closed)?;
     match env.gates.runs(name).first() {

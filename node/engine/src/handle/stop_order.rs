@@ -1,5 +1,5 @@
-//! The order in which a shutdown stops containers: each after the tasks that depend on its service.
-//! Pure.
+//! The order in which a shutdown stops containers: each one stops after the tasks that depend on
+//! its service. This module does no I/O.
 
 use shoal_model::Labels;
 use shoal_model::monitoring::event::SERVICE_NAME_LABEL;
@@ -7,23 +7,26 @@ use shoal_model::stack::DEPENDS_ON_LABEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The least time that a killed container gets to disappear.
+/// The minimum time allowed for a killed container to exit.
 pub(super) const KILL_WAIT_MIN: Duration = Duration::from_secs(5);
 
-/// systemd ends a shutdown by force after half an hour, and other steps need a part of that.
+/// The maximum time for stopping all containers. systemd ends a shutdown by force after half an
+/// hour, and other steps need part of that time.
 const DEADLINE_MAX: Duration = Duration::from_secs(25 * 60);
 
 /// When a container gets its stop signal.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Turn {
-    /// The indexes of the containers that stop first.
+    /// The indexes of the containers that must stop before this one.
     pub(super) after: Vec<usize>,
-    /// The longest wait for them that leaves the container its whole grace period.
+    /// The longest that the container can wait for those in `after` and still get its whole grace
+    /// period.
     pub(super) wait_max: Duration,
 }
 
-/// The turn of each running container, given its labels and its grace period. All grace periods end
-/// within the time that the shutdown may take without an order.
+/// Returns when each running container is stopped, given its labels and its grace period. Ordering
+/// never extends the shutdown: all grace periods end within the time that an unordered shutdown may
+/// take.
 pub(super) fn turns(containers: &[(&Labels, Duration)], timeout: Duration) -> Vec<Turn> {
     let longest = containers.iter().map(|(_, grace)| *grace).max().unwrap_or_default();
     let deadline = timeout.max(longest.saturating_add(KILL_WAIT_MIN)).min(DEADLINE_MAX);
@@ -42,8 +45,8 @@ pub(super) fn turns(containers: &[(&Labels, Duration)], timeout: Duration) -> Ve
     turns
 }
 
-/// Tasks from different versions of a stack can depend on each other. Those don't wait for each
-/// other, and neither do their dependencies.
+/// Breaks dependency cycles, which can occur between tasks from different versions of a stack. The
+/// tasks in a cycle don't wait for each other, and neither do their dependencies.
 fn break_cycles(turns: &mut [Turn]) {
     let mut ordered = BTreeSet::new();
     loop {

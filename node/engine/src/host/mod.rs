@@ -57,11 +57,12 @@ pub(crate) fn forwards_ipv4() -> bool {
     read("/proc/sys/net/ipv4/ip_forward").trim() == "1"
 }
 
-/// Nanoseconds of CPU time of all CPUs since boot, and their number.
+/// Returns the total CPU time of all CPUs since boot in nanoseconds, and the number of CPUs.
 pub(crate) fn cpu_time() -> (u64, u32) {
     const NANOS_PER_TICK: u64 = 10_000_000;
     let stat = read("/proc/stat");
-    // user nice system idle iowait irq softirq steal; user already includes guest time.
+    // The columns are user, nice, system, idle, iowait, irq, softirq and steal. The user column
+    // already includes guest time.
     let ticks: u64 = stat
         .lines()
         .next()

@@ -53,7 +53,7 @@ fn mounts() -> Result<Vec<Mount>> {
     Ok(parse(&std::fs::read(TABLE).map_err(EngineError::disk("read", TABLE))?))
 }
 
-/// What a process with this `mountinfo` has mounted for writing.
+/// Returns the directories that a process with this `mountinfo` has mounted writable.
 pub(crate) fn writable_origins(table: &[u8]) -> Vec<Origin> {
     parse(table).into_iter().filter(|mount| mount.is_writable).map(|mount| mount.origin).collect()
 }
@@ -92,7 +92,7 @@ pub(crate) fn is_mounted(path: &Path) -> Result<bool> {
     Ok(mount_of(&mounts()?, &path).point == path)
 }
 
-/// Refuses a propagation that the source's mount can't give.
+/// Rejects a propagation mode that the source's mount does not support.
 pub(crate) fn check_propagation(source: &Path, propagation: &str) -> Result<()> {
     let (wanted, enough): (_, &[&str]) = match propagation {
         "shared" | "rshared" => ("shared", &["shared:"]),
@@ -111,12 +111,13 @@ pub(crate) fn check_propagation(source: &Path, propagation: &str) -> Result<()> 
     )))
 }
 
-/// Removes every mount on `path`. Containers keep their copies. Several callers may do this at the
-/// same time.
+/// Removes every mount on `path`. Containers keep their own copies of the mount. Concurrent calls
+/// are safe.
 pub(crate) fn unmount(path: &Path) -> Result<()> {
     let none = None::<&str>;
     loop {
-        // Private first: unmounting a recursive bind would also unmount what is below its source.
+        // The mount is made private first. Otherwise unmounting a recursive bind mount would also
+        // unmount the mounts below its source.
         let private = mount(none, path, none, MsFlags::MS_PRIVATE | MsFlags::MS_REC, none);
         match umount2(path, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW) {
             Ok(()) => {}

@@ -8,7 +8,8 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Most bytes of a file in /proc that are read. `ps` cuts command lines there too.
+/// The maximum number of bytes read from a file in /proc. `ps` truncates command lines at the same
+/// length.
 const FILE_BYTES_MAX: u64 = 128 << 10;
 /// The kernel reports times in hundredths of a second.
 const TICK_MS: u64 = 10;
@@ -21,13 +22,13 @@ pub struct Process {
     pub parent: i64,
     pub group: i64,
     pub session: i64,
-    /// Device number; zero without a terminal.
+    /// The terminal's device number, or zero if there is no terminal.
     pub terminal: i64,
     /// The process group that reads the terminal.
     pub foreground: i64,
     pub uid: i64,
     pub gid: i64,
-    /// The kernel's letter: `R`, `S`, `Z`…
+    /// The kernel's state letter, such as `R`, `S` or `Z`.
     pub state: String,
     pub priority: i64,
     pub nice: i64,
@@ -37,7 +38,7 @@ pub struct Process {
     pub resident_kib: i64,
     pub cpu_time: Duration,
     pub started: Timestamp,
-    /// The program's name. The container chooses this and the command line.
+    /// The program's name. The container controls both this name and the command line.
     pub name: String,
     /// Empty for a zombie.
     pub command_line: String,
@@ -62,7 +63,8 @@ pub(crate) fn list(cgroup: &Path, threads: bool) -> Vec<Process> {
     dirs.filter_map(|dir| describe(&dir, boot)).collect()
 }
 
-/// What a process and its ended children have written to disks. Zero if the kernel does not count.
+/// Returns the bytes that a process and its exited children have written to disk, or zero if the
+/// kernel does not count them.
 pub(crate) fn written_bytes(pid: i64) -> u64 {
     let counters = read(Path::new(&format!("/proc/{pid}/io")));
     counters.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok()).unwrap_or(0)

@@ -60,10 +60,11 @@ pub(crate) fn parse_size(text: &str) -> Result<u64> {
     shoal_units::parse_size(text).ok_or_else(|| EngineError::invalid("size", format!("'{text}'")))
 }
 
-/// Limits what is created in the empty directories from now on, all together. Blocks.
+/// Limits the combined size of everything that is created in these empty directories from now on.
+/// This function blocks.
 pub(crate) fn limit(dirs: &[&Path], bytes: u64) -> Result<()> {
-    /// Keeps two calls from choosing the same project id, which looks free until its first
-    /// directory is marked.
+    /// This lock keeps two calls from choosing the same project id, because an id looks free until
+    /// its first directory is assigned to it.
     static CHOOSING: Mutex<()> = Mutex::new(());
     let Some(first) = dirs.first() else { return Ok(()) };
     let disk = File::open(first).map_err(EngineError::disk("open", first))?;
@@ -125,7 +126,7 @@ fn mark(dir: &Path, project: u32) -> io::Result<()> {
 /// `data` must point to the structure that `command` takes.
 unsafe fn control(disk: &File, command: i32, project: u32, data: *mut u8) -> nix::Result<()> {
     let command = libc::QCMD(command, PROJECT_QUOTA);
-    // SAFETY: the caller answers for `data`.
+    // SAFETY: the caller guarantees that `data` is valid.
     Errno::result(unsafe {
         libc::syscall(libc::SYS_quotactl_fd, disk.as_raw_fd(), command, project, data)
     })

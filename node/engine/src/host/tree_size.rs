@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
-/// A sparse file whose length exceeds its allocated size by this much counts with the allocated
-/// size. Smaller differences are ignored, because they depend on the file system.
+/// If a sparse file's length exceeds its allocated size by this much, the allocated size is counted
+/// instead. Smaller differences are ignored, because they depend on the file system.
 const HOLE_BYTES_MIN: u64 = 64 << 20;
 
-/// Bytes of all files below a directory, or of one file, without large holes. A file with several
-/// names counts once, and one that vanishes not at all.
+/// Returns the size of all files below a directory, or of one file, excluding large holes. A file
+/// with several hard links is counted once, and a file that vanishes is not counted.
 ///
 /// # Errors
 /// When the daemon stops meanwhile.

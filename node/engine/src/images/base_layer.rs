@@ -1,8 +1,9 @@
-//! Files that programs expect of Docker: in every container, and in the data root.
+//! Files that programs expect Docker to provide, both in every container and in the data root.
 //!
-//! Those of a container come from one layer that all containers share, so they cost nothing at
-//! `create` and a start need not make its mount points. The layer lies below the image: it never
-//! changes a directory's owner or mode, and no path of an image is resolved to make it.
+//! The files for containers come from one layer that all containers share, so they cost nothing at
+//! `create`, and a start need not create their mount points. This layer lies below the image. It
+//! therefore never changes a directory's owner or mode, and creating it never resolves a path in an
+//! image.
 
 use crate::error::{EngineError, Result, chain};
 use shoal_model::ContainerId;
@@ -11,7 +12,8 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
-/// Makes whatever is missing, and returns the layer. An engine on a full disk starts without it.
+/// Creates any missing files, and returns the layer's path. On a full disk, the engine starts
+/// without the layer.
 pub(crate) fn ensure(data_root: &Path) -> Option<PathBuf> {
     let layer = data_root.join("base-layer");
     match fill(&layer).and_then(|()| link_layer_database(data_root)) {

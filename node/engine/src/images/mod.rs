@@ -1,5 +1,5 @@
-//! Images: an actor that tracks which pulls are under way, and one actor per pull, so that an image
-//! asked for twice at once is fetched once.
+//! Images. One actor tracks the pulls in progress, and each pull has its own actor, so that
+//! concurrent requests for the same image share one download.
 
 pub(crate) mod base_layer;
 pub(crate) mod rootfs;
@@ -19,7 +19,8 @@ use shoal_model::spec::Platform;
 use std::collections::BTreeMap;
 use tokio::sync::{broadcast, oneshot};
 
-/// Progress events that a listener of a pull may lag behind; it only loses byte counts.
+/// The maximum number of progress events by which a pull's listener may lag behind. A slower
+/// listener only loses byte counts.
 const PROGRESS_EVENTS_MAX: usize = 512;
 
 /// The parameters of a pull.
@@ -57,7 +58,7 @@ impl Actor for ImageActor {
     }
 }
 
-/// Joins the pull of that image: the one under way, or a new one.
+/// Joins the pull of that image that is in progress, or starts a new pull.
 pub(crate) struct Pull(pub(crate) PullRequest, pub(crate) ProgressSinkSlot);
 message!(Pull => Result<PullAnswer, actix::MailboxError>);
 
@@ -69,7 +70,8 @@ impl Handler<By<Pull>> for ImageActor {
         By(Pull(request, progress), author): By<Pull>,
         ctx: &mut Self::Context,
     ) -> Self::Result {
-        // Queued at once: a pull stops only after this actor has answered its `PullEnded`.
+        // The message is queued immediately, so the pull still receives it: a pull stops only after
+        // this actor has answered its `PullEnded`.
         Box::pin(self.find_pull(request, author, ctx).send(JoinPull(progress)))
     }
 }
@@ -119,7 +121,7 @@ impl Handler<PullEnded> for ImageActor {
     }
 }
 
-/// The answer to one of the clients of a pull.
+/// The result that one client of a pull receives.
 type PullAnswer = Result<Image, (ErrorKind, String)>;
 
 /// One pull.
@@ -178,7 +180,7 @@ impl Actor for PullActor {
             let answer = pulled
                 .unwrap_or_else(|_| Err((ErrorKind::Internal, "the pull was aborted".to_owned())));
             for client in actor.waiting.drain(..) {
-                // A client that left does not want the answer.
+                // The error is ignored, because a client that has disconnected needs no result.
                 drop(client.send(answer.clone()));
             }
             actor.answer = Some(answer);
@@ -191,11 +193,11 @@ impl Actor for PullActor {
     }
 }
 
-/// A client listens to a pull and waits for its end.
+/// Subscribes a client to a pull's progress, and waits for the pull to finish.
 struct JoinPull(ProgressSinkSlot);
 message!(JoinPull => PullAnswer);
 
-/// Where a client wants the progress.
+/// The channel on which a client receives the progress.
 pub(crate) type ProgressSinkSlot = tokio::sync::mpsc::Sender<Progress>;
 
 impl Handler<JoinPull> for PullActor {
@@ -225,7 +227,7 @@ impl Handler<JoinPull> for PullActor {
             };
             tokio::select! {
                 biased;
-                // The last lines of the progress come before the answer.
+                // The last progress events are delivered before the result.
                 answer = forward => answer,
                 answer = receiver => answer.unwrap_or_else(|_| Err((ErrorKind::Unavailable, "the pull was stopped".to_owned()))),
             }
@@ -233,7 +235,7 @@ impl Handler<JoinPull> for PullActor {
     }
 }
 
-/// Docker's words for an image that is not there.
+/// Converts a failed image lookup into an error with Docker's wording.
 pub(crate) fn resolve_error(name: &str, err: ResolveError) -> EngineError {
     match err {
         ResolveError::NotFound { .. } => {
@@ -253,7 +255,7 @@ fn with_tag(name: &str) -> String {
     }
 }
 
-/// An error of the image store's, with its class.
+/// Wraps an image store error with its error kind.
 pub(crate) fn image_error<E: std::error::Error + 'static>(
     kind: ErrorKind,
 ) -> impl Fn(&E) -> EngineError {
@@ -272,7 +274,7 @@ impl From<CreateError> for EngineError {
     }
 }
 
-/// Reads a name that an image is to be given.
+/// Parses a name that is to be assigned to an image.
 pub fn new_tag(text: &str) -> Result<Reference> {
     let name =
         Reference::parse(text).map_err(|err| image_error(ErrorKind::InvalidArgument)(&err))?;

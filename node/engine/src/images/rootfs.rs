@@ -1,6 +1,6 @@
-//! A container's root as the engine sees it without entering a namespace: a detached overlay mount,
-//! or a running container's own root. Paths are resolved by the kernel inside that root, so that no
-//! link leads out of it.
+//! Gives the engine access to a container's root without entering a namespace, through either a
+//! detached overlay mount or a running container's own root. The kernel resolves paths inside that
+//! root, so that no symlink can escape from it.
 
 use crate::error::{EngineError, Result};
 use crate::oci::user::Accounts;
@@ -32,13 +32,14 @@ const FSMOUNT_CLOEXEC: libc::c_uint = 1;
 pub(crate) struct Layers {
     /// Read-only layers, top first.
     pub(crate) lower: Vec<PathBuf>,
-    /// The container's own writes and overlayfs' work directory, to write through.
+    /// The container's writable layer and the overlayfs work directory, if the mount is to be
+    /// writable.
     pub(crate) upper: Option<(PathBuf, PathBuf)>,
 }
 
 impl Layers {
-    /// Mounts the layers without a place in any mount namespace; the mount ends with the value.
-    /// Blocks.
+    /// Mounts the layers as a detached mount that is not in any mount namespace. It is unmounted
+    /// when the result is dropped. This function blocks.
     pub(crate) fn mount(&self) -> Result<Root> {
         // overlayfs needs two layers or a writable one, so a single read-only layer is opened
         // directly.
@@ -55,7 +56,7 @@ pub(crate) fn accounts(root: &Root) -> Result<Accounts> {
     Ok(Accounts { passwd: read_text(root, "etc/passwd")?, group: read_text(root, "etc/group")? })
 }
 
-/// A whole small text file; empty when missing.
+/// Reads a small text file completely. A missing file reads as empty.
 fn read_text(root: &Root, path: &str) -> Result<String> {
     let bytes =
         root.read(Path::new(path), ACCOUNTS_BYTES_MAX).map_err(EngineError::disk("read", path))?;
@@ -65,8 +66,8 @@ fn read_text(root: &Root, path: &str) -> Result<String> {
 /// Whether overlayfs accepts its lower layers one at a time, as it does since Linux 6.8.
 static TAKES_LAYERS: OnceLock<bool> = OnceLock::new();
 
-/// As [`mount_overlay`], for writing. overlayfs falls back to read-only if the disk has no space
-/// for its work directory.
+/// Like [`mount_overlay`], but for writing. overlayfs falls back to read-only if the disk has no
+/// space for its work directory.
 pub(crate) fn mount_writable(layers: &Layers) -> io::Result<OwnedFd> {
     let mount = mount_overlay(layers)?;
     if fstatvfs(&mount)?.flags().contains(FsFlags::ST_RDONLY) {
@@ -80,8 +81,8 @@ pub(crate) fn mount_overlay(layers: &Layers) -> io::Result<OwnedFd> {
         return mount_in_namespace(layers);
     }
     match mount_by_layers(layers) {
-        // Older kernels accept unknown options, and fail with `EINVAL` only when they mount. So
-        // that error leads to the older way of mounting.
+        // Older kernels accept unknown options, and fail with `EINVAL` only at mount time. So on
+        // that error, fall back to the older mount method.
         Err(err) if err.raw_os_error() == Some(libc::EINVAL) => {
             let mounted = mount_in_namespace(layers)?;
             // Another thread may have set the flag in the meantime.
@@ -120,9 +121,9 @@ fn mount_by_layers(layers: &Layers) -> io::Result<OwnedFd> {
     owned(raw)
 }
 
-/// Mounts in the private mount namespace of a dedicated thread, and takes the mount out of it.
-/// mount(2) accepts only one page of options: layers are named by descriptors, relative to the
-/// directory that the thread is in.
+/// Mounts the layers in the private mount namespace of a dedicated thread, and returns a detached
+/// copy of the mount. mount(2) accepts only one page of options, so the layers are given as
+/// descriptor numbers, relative to the thread's working directory.
 fn mount_in_namespace(layers: &Layers) -> io::Result<OwnedFd> {
     std::thread::scope(|scope| {
         let thread = std::thread::Builder::new().spawn_scoped(scope, || mount_and_take(layers))?;
@@ -134,12 +135,13 @@ fn mount_in_namespace(layers: &Layers) -> io::Result<OwnedFd> {
 }
 
 fn mount_and_take(layers: &Layers) -> io::Result<OwnedFd> {
-    // From here on this thread has its own mounts and its own directory.
+    // From here on, this thread has its own mount namespace and its own working directory.
     unshare(CloneFlags::CLONE_NEWNS)?;
     let none = None::<&str>;
     let private = MsFlags::MS_PRIVATE | MsFlags::MS_REC;
     mount(none, "/", none, private, none)?;
-    // Opened now: overlayfs takes no layers out of another namespace.
+    // The layers are opened only now, because overlayfs does not accept layers from another mount
+    // namespace.
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     let open = |path: &PathBuf| openat(AT_FDCWD, path, flags, Mode::empty());
     let name = |fd: &OwnedFd| fd.as_raw_fd().to_string();

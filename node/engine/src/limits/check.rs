@@ -1,4 +1,4 @@
-//! Docker's bounds for limits, in Docker's words.
+//! Validates resource limits against Docker's allowed ranges, with Docker's error messages.
 
 use super::kernel::{self, Limit};
 use crate::config::{BlockRule, HostConfig, ResourceLimits};
@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 /// Docker's smallest memory limit: 6 MiB.
 const MEMORY_BYTES_MIN: i64 = 6 << 20;
 
-/// Refuses impossible limits, and drops those that the kernel lacks. Returns the warnings.
+/// Rejects invalid limits, and drops those that the kernel does not support. Returns the warnings.
 pub(crate) fn admit(host: &mut HostConfig) -> Result<Vec<String>> {
     check_memory(&host.resources)?;
     check_cpu(&host.resources)?;

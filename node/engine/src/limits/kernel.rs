@@ -32,7 +32,7 @@ pub fn has_cgroup_v2() -> bool {
 }
 
 impl Limit {
-    /// Whether this machine enforces it.
+    /// Returns whether this machine can enforce this kind of limit.
     pub fn is_supported(self) -> bool {
         let (controller, first, second): (_, &[&str], &[&str]) = match self {
             Self::Memory => ("memory", &["limit_in_bytes"], &["max"]),
@@ -66,8 +66,8 @@ fn has_file(group: &Path, controller: &str, files: &[&str]) -> bool {
     files.iter().any(|file| group.join(format!("{controller}.{file}")).exists())
 }
 
-/// Whether cgroup v2 has `controller` with one of these files. The root group has no files for
-/// limits, so a child group is checked. If that is inconclusive, the answer is yes, and the
+/// Returns whether cgroup v2 has `controller` with one of these files. The root cgroup has no files
+/// for limits, so a child cgroup is checked. If that is inconclusive, this returns true, and the
 /// container's start shows whether the limit works.
 fn unified_has(controller: &str, files: &[&str]) -> bool {
     let controls = |group: &Path| {

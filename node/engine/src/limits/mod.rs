@@ -1,4 +1,4 @@
-//! Resource limits: Docker's rules for them, what this kernel has, and their OCI form.
+//! Resource limits: Docker's rules for them, which ones this kernel supports, and their OCI form.
 
 mod check;
 mod kernel;

@@ -1,4 +1,4 @@
-//! Limits in the runtime's terms.
+//! Converts resource limits to their OCI form.
 
 use crate::config::{BlockRule, HostConfig, ResourceLimits};
 use crate::error::{EngineError, Result};
@@ -13,7 +13,7 @@ const CPU_PERIOD_DEFAULT_US: i64 = 100_000;
 /// Billionths of one CPU.
 const NANO: i64 = 1_000_000_000;
 
-/// Everything but the device rules.
+/// Returns the OCI resource settings, except for the device rules.
 pub(crate) fn resources(host: &HostConfig) -> Result<LinuxResources> {
     let limits = &host.resources;
     let mut memory = LinuxMemory::default();

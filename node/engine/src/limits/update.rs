@@ -44,7 +44,8 @@ pub(crate) fn merge(old: &mut ResourceLimits, new: ResourceLimits) -> Result<()>
     Ok(())
 }
 
-/// Changes a running container. If the kernel refuses one limit, the others are set back.
+/// Changes the limits of a running container. If the kernel rejects one limit, the others are
+/// rolled back.
 pub(crate) async fn change(
     shim: &ShimHandle,
     id: ContainerId,
@@ -60,8 +61,8 @@ pub(crate) async fn change(
     Err(EngineError::Runtime { action: "update", id, reason: chain(&err) })
 }
 
-/// `to`, with an explicit "no limit" where only `from` has one: the kernel keeps what is not
-/// written.
+/// Returns `to`, with an explicit "no limit" value for each limit that only `from` has. This is
+/// needed because the kernel keeps any limit that is not overwritten.
 fn lifting(from: &HostConfig, to: &HostConfig) -> HostConfig {
     let mut host = to.clone();
     let from = &from.resources;

@@ -130,8 +130,8 @@ impl Collector {
             })
         })?;
         let address = address.unwrap_or_else(|| Address::Tcp(("127.0.0.1".into(), PORT), None));
-        // These four options say when Docker blocks or drops messages. The queue does neither, so
-        // they are checked and then ignored.
+        // These four options control when Docker blocks or drops messages. Shoal's log queue does
+        // neither, so they are validated and then ignored.
         options.switch("fluentd-async")?;
         options.switch("fluentd-async-connect")?;
         options.size("fluentd-buffer-limit")?;

@@ -1,4 +1,4 @@
-//! Parses a log driver's name and options. Pure.
+//! Parses a log driver's name and options. This module does no I/O.
 
 use super::collector::Collector;
 use super::options::{Options, invalid};
@@ -19,7 +19,7 @@ const LOCAL: Rotation = Rotation { size_bytes: 20 << 20, files: 5, compress: tru
 pub(crate) struct Driver {
     pub(crate) rotation: Rotation,
     pub(crate) selection: Selection,
-    /// `logs` may show the files.
+    /// Whether `logs` may read the log files.
     pub(crate) readable: bool,
     pub(super) collector: Option<Collector>,
 }
@@ -31,7 +31,8 @@ pub(crate) struct Rotation {
 }
 
 impl LogConfig {
-    /// Fills in the daemon's driver, and its options if the driver is the same.
+    /// Fills in the daemon's default driver. The daemon's default options are filled in too if the
+    /// container uses the same driver.
     #[must_use]
     pub fn with_defaults(&self, daemon: &EngineOptions) -> Self {
         let driver = if self.driver.is_empty() { &daemon.log_driver } else { &self.driver };
@@ -53,7 +54,7 @@ impl LogConfig {
         !matches!(self.driver.as_str(), "" | "none" | "json-file" | "local")
     }
 
-    /// `None` for the driver `none`, which takes any option.
+    /// Parses the configuration. Returns `None` for the driver `none`, which accepts any option.
     pub(crate) fn parse(&self) -> Result<Option<Driver>> {
         let name = self.driver.as_str();
         let options = &mut Options(self.options.clone());
@@ -69,7 +70,8 @@ impl LogConfig {
             "gelf" => (cache, Some(Collector::gelf(options)?)),
             "fluentd" => (cache, Some(Collector::fluentd(options)?)),
             _ => {
-                // Clients compare the whole text. `info` lists the drivers.
+                // The message can't list the valid drivers, because clients compare its whole text.
+                // `info` lists them.
                 let message = format!("logger: no log driver named '{name}' is registered");
                 return Err(EngineError::refused(ErrorKind::InvalidArgument, message));
             }
@@ -95,8 +97,9 @@ impl LogConfig {
     }
 }
 
-/// A `max-size` means what it does in Docker, with one file by default. Without it Docker's log has
-/// no limit, and here the files share [`JSON_FILE_BYTES`].
+/// Returns the rotation settings for `json-file`. If `max-size` is set, it has Docker's meaning,
+/// with one file by default. Without `max-size`, Docker's log is unlimited, whereas here all files
+/// together are limited to [`JSON_FILE_BYTES`].
 fn json_file_rotation(options: &mut Options) -> Result<Rotation> {
     let has_size = options.0.get("max-size").is_some_and(|size| !size.is_empty());
     let files = if has_size { 1 } else { LOCAL.files };

@@ -1,4 +1,4 @@
-//! Log entries as collectors want them, with the fields that Docker sends.
+//! Encodes log entries in the collectors' formats, with the fields that Docker sends.
 
 use super::subject::{Subject, short};
 use flate2::Compression;
@@ -24,7 +24,7 @@ pub(super) enum SyslogStyle {
     /// As syslog(3) writes it.
     Local,
     Rfc3164,
-    /// `counted`: with the length in front (RFC 5425).
+    /// If `counted` is set, each message is prefixed with its length (RFC 5425).
     Rfc5424 {
         micros: bool,
         counted: bool,
@@ -41,12 +41,12 @@ pub(super) enum Packing {
 pub(super) struct Message<'a> {
     entry: &'a LogEntry,
     text: &'a str,
-    /// The number of this piece, counted from 1, if the message is part of a long line.
+    /// The 1-based number of this fragment, if the message is part of a long line.
     piece: Option<u64>,
 }
 
 impl<'a> Message<'a> {
-    /// `pieces` counts the pieces of each stream's unfinished line.
+    /// `pieces` counts, for each stream, the fragments of the line that is not finished yet.
     pub(super) fn new(entry: &'a LogEntry, pieces: &mut [u64; 2]) -> Self {
         let before = std::mem::take(&mut pieces[entry.stream as usize]);
         if entry.is_cut() {
@@ -62,8 +62,8 @@ impl<'a> Message<'a> {
         if self.entry.stream == StreamKind::Stderr { 3 } else { 6 }
     }
 
-    /// The line's id, the piece's number, and whether it is the last. All pieces of a line have one
-    /// time.
+    /// For a fragment of a long line, returns the line's id, the fragment's number, and whether it
+    /// is the last. All fragments of a line have the same timestamp, and so the same id.
     fn partial(&self, subject: &Subject) -> Option<[String; 3]> {
         let (piece, LogEntry { stream, time, .. }) = (self.piece?, self.entry);
         let id = format!("{}{:x}{:016x}", short(&subject.id), *stream as u8, time.0);
@@ -72,7 +72,8 @@ impl<'a> Message<'a> {
 }
 
 impl Format {
-    /// Datagrams or pieces of a stream, and the text that acknowledges them, if one is expected.
+    /// Encodes entries as datagrams or stream frames. Also returns the expected acknowledgement
+    /// text, if there is one.
     pub(super) fn encode(
         &self,
         subject: &Subject,
@@ -104,7 +105,8 @@ impl Format {
     }
 }
 
-/// systemd's native protocol. Every value has a length, so that no text can add a field.
+/// Encodes a message in systemd's native journal protocol. Every value is length-prefixed, so that
+/// no text can inject a field.
 fn journal(subject: &Subject, message: &Message<'_>) -> Vec<u8> {
     let mut out = Vec::new();
     let mut field = |name: &str, value: &str| {
@@ -162,7 +164,7 @@ fn syslog(
     }
 }
 
-/// A message of RFC 5424. `counted`: with the length in front (RFC 5425).
+/// Encodes an RFC 5424 message. If `counted` is set, it is prefixed with its length (RFC 5425).
 pub(super) fn rfc5424(
     priority: usize,
     (time, micros): (Timestamp, bool),
@@ -185,7 +187,7 @@ struct Gelf<'a> {
     /// Unix seconds, to the millisecond.
     timestamp: f64,
     level: usize,
-    /// The names of these begin with `_`.
+    /// Additional fields, whose names begin with `_`.
     #[serde(flatten)]
     additional: BTreeMap<String, &'a str>,
 }

@@ -16,7 +16,7 @@ const ANSWER_BYTES_MAX: usize = 4096;
 pub(super) enum Address {
     Udp((String, u16)),
     Tcp((String, u16), Option<Tls>),
-    /// Datagrams or a stream, whichever the socket takes.
+    /// A unix socket. Datagrams or a stream are used, depending on the socket's type.
     Unix(PathBuf),
 }
 
@@ -65,8 +65,8 @@ impl Link {
     pub(super) async fn open(address: &Address) -> io::Result<Self> {
         Ok(match address {
             Address::Udp(peer) => {
-                // Datagrams don't show which of a name's addresses is served, and IPv4 is the
-                // likelier one.
+                // With datagrams there is no way to tell on which of a name's addresses the
+                // collector listens, so IPv4 is preferred as the more likely one.
                 let found = tokio::net::lookup_host(peer).await?.min_by_key(|addr| addr.is_ipv6());
                 let peer = found.ok_or(ErrorKind::HostUnreachable)?;
                 let socket =
@@ -92,7 +92,7 @@ impl Link {
         })
     }
 
-    /// Succeeds only if nothing shows that the collector has missed the frames.
+    /// Sends the frames. Fails if there is any sign that the collector has not received them.
     pub(super) async fn send(&mut self, frames: &[Vec<u8>], ack: Option<&str>) -> io::Result<()> {
         match self {
             Self::Udp(socket) => {
@@ -126,8 +126,9 @@ impl Link {
         }
     }
 
-    /// Shuts a stream down, and reads until the collector closes its side. Closing with unread
-    /// bytes, such as TLS tickets, would discard the bytes that are not sent yet.
+    /// Shuts down a stream, and reads until the collector closes its side. Closing a socket with
+    /// unread incoming bytes, such as TLS tickets, would discard the outgoing bytes that have not
+    /// been sent yet.
     pub(super) async fn close(self) -> io::Result<()> {
         let Self::Stream(mut stream) = self else { return Ok(()) };
         stream.shutdown().await?;

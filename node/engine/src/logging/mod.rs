@@ -1,7 +1,7 @@
 //! Log drivers. The shim always writes files; for a collector, the daemon forwards from those
 //! files.
 //!
-//! Nothing here ever makes a container wait.
+//! Nothing in this module ever blocks a container.
 
 mod collector;
 pub(crate) mod driver;

@@ -1,4 +1,4 @@
-//! Reads `--log-opt` values. An option that nobody has asked for is unknown.
+//! Parses `--log-opt` values. Any option that the driver's parser has not read counts as unknown.
 
 use crate::config::security::parse_bool;
 use crate::error::{EngineError, Result};

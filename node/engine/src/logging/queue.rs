@@ -1,7 +1,8 @@
 //! Forwards a container's log files to its collector, at least once.
 //!
-//! A queue is the directory `log-queues/ID`: the shim's files, what to do with them, and how far
-//! that has come. It outlives its container until it is empty, so `run --rm` loses no lines.
+//! A queue is the directory `log-queues/ID`. It contains the shim's log files, the forwarding
+//! settings, and the position reached so far. A queue outlives its container until it is empty, so
+//! `run --rm` loses no lines.
 
 use super::collector::Collector;
 use super::driver::Driver;
@@ -26,8 +27,8 @@ use tokio::time::{sleep, timeout};
 const QUEUES_DIR: &str = "log-queues";
 const ORDER_FILE: &str = "queue.json";
 const POSITION_FILE: &str = "position";
-/// Files are polled, because a user gets only 128 inotify descriptors. The pause doubles while
-/// nothing comes.
+/// The minimum polling interval. The interval doubles while no new lines arrive. The files are
+/// polled because a user gets only 128 inotify descriptors.
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_millis(250);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -97,7 +98,8 @@ impl Queue {
                     tracing::error!(container_id = %self.id, "gave up forwarding the log of a removed container");
                     break;
                 }
-                // Orphans pile up during an outage, so older ones ask less often.
+                // The queues of removed containers pile up during an outage, so older ones retry
+                // less often.
                 Err(_) => sleep(pause.max(POLL_MIN).max(self.orphan_age() / 20)).await,
             }
         }
@@ -126,8 +128,8 @@ impl Queue {
         let mut link = None;
         let mut pieces = [0; 2];
         let mut polling = Backoff::new(POLL_MIN, POLL_MAX).without_jitter();
-        // After a failure this connects first, so that a retry reads no log file while the
-        // collector is away.
+        // After a failure, connect before reading, so that a retry reads no log file while the
+        // collector is unreachable.
         if *failing {
             link = Some(connect(&collector).await?);
         }
@@ -178,7 +180,8 @@ impl Queue {
         Ok(config.parse()?.and_then(|driver| Some((driver.collector?, subject))))
     }
 
-    /// Records that all earlier entries were sent, and reads on. Blocks.
+    /// Records that all earlier entries were sent, and reads the next entries. This function
+    /// blocks.
     fn next(&self, reading: Option<Reading>) -> io::Result<(Reading, Vec<LogEntry>)> {
         let (mut cursor, recorded) = match reading {
             Some(reading) => reading,
@@ -204,7 +207,8 @@ impl Queue {
         Some((*file, u64::from_le_bytes(offset.try_into().ok()?)))
     }
 
-    /// One small write in place: a kill can't tear it, and it forces nothing to the disk.
+    /// Records the position with one small in-place write. A kill can't tear such a write, and it
+    /// forces no sync to disk.
     fn record(&self, (file, offset): Position) -> io::Result<()> {
         let mut options = std::fs::File::options();
         let place =
@@ -216,7 +220,8 @@ impl Queue {
         matches!(self.container_dir.try_exists(), Ok(false))
     }
 
-    /// The time since the last line of a removed container; zero for any other.
+    /// Returns the time since the last log line if the container has been removed, and zero
+    /// otherwise.
     fn orphan_age(&self) -> Duration {
         let written =
             self.log().metadata().or_else(|_| self.dir.metadata()).and_then(|file| file.modified());
@@ -225,7 +230,7 @@ impl Queue {
     }
 }
 
-/// A cursor, and the position that is on disk.
+/// A read cursor, and the position that has been recorded on disk.
 type Reading = (Cursor, Option<Position>);
 
 async fn connect(collector: &Collector) -> io::Result<(Link, Instant)> {

@@ -9,10 +9,11 @@ use regex::Regex;
 use serde::{Deserialize, Serialize};
 use shoal_model::Labels;
 
-/// Compiling a regular expression takes thousands of times its length in memory.
+/// The maximum length of a regular expression. Compiling one takes thousands of times its length in
+/// memory.
 const PATTERN_BYTES_MAX: usize = 4 << 10;
 
-/// The container of a log, as it was at its last start.
+/// The metadata of the container that a log belongs to, as of its last start.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Subject {

@@ -1,5 +1,5 @@
-//! Sends lines that are not a container's to a syslog server, with the connections of the log
-//! driver.
+//! Sends messages other than container logs to a syslog server, using the log driver's connection
+//! code.
 
 use super::collector::Collector;
 use super::formats::rfc5424;
@@ -12,8 +12,8 @@ use std::io;
 /// A syslog server.
 pub struct SyslogServer(Address);
 
-/// One message for a [`SyslogServer`]. None of its texts has a line feed, and only `text` may have
-/// spaces.
+/// One message for a [`SyslogServer`]. None of its strings contains a line feed, and only `text`
+/// may contain spaces.
 #[derive(Debug)]
 pub struct SyslogMessage<'a> {
     /// Eight times the facility, plus the severity.
@@ -32,11 +32,11 @@ impl SyslogServer {
         Some(Self(collector.address))
     }
 
-    /// Sends the messages on a connection of their own. Syslog has no acknowledgement, but a server
-    /// that closes a stream after its end has read all of it.
+    /// Sends the messages on a new connection. Syslog has no acknowledgements, but if a server
+    /// closes a stream after reaching its end, the server has read all of it.
     ///
     /// # Errors
-    /// The server may lack some of the messages.
+    /// After an error, the server may not have received all of the messages.
     pub fn send(&self, messages: &[SyslogMessage<'_>]) -> BoxFuture<'_, io::Result<()>> {
         let counted = matches!(self.0, Address::Tcp(_, Some(_)));
         let frame = |message: &SyslogMessage<'_>| {
@@ -48,7 +48,7 @@ impl SyslogServer {
             let mut link = Link::open(&self.0).await?;
             link.send(&frames, None).await?;
             match link.close().await {
-                // Many servers close without the last message of TLS.
+                // Many servers close the connection without sending the TLS `close_notify` alert.
                 Err(err) if err.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
                 closed => closed,
             }

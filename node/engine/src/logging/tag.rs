@@ -1,5 +1,5 @@
-//! The template of a log's tag. Go's templates can loop, recurse and double their values, so each
-//! of these is bounded.
+//! The template for a log's tag. Go templates can loop, recurse and double the size of their
+//! values, so each of these is limited.
 
 use super::options::invalid;
 use crate::error::Result;
@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 const NAME: &str = "tag";
-/// Bytes of the template, and of a format of `printf`.
+/// The maximum size in bytes of the template, and of a `printf` format.
 const TEXT_BYTES_MAX: usize = 2 << 10;
 /// Bytes of the tag.
 const TAG_BYTES_MAX: usize = 64 << 10;
-/// Rounds of all `range` actions together.
+/// The maximum total number of iterations of all `range` actions.
 const ROUNDS_MAX: u64 = 1_000;
-/// Bytes of the arguments and results of all function calls together.
+/// The maximum total size in bytes of the arguments and results of all function calls.
 const CALL_BYTES_MAX: usize = 256 << 10;
 /// The functions whose results can be larger than their arguments.
 const GROWING: [&str; 9] =

@@ -1,5 +1,5 @@
-//! Allocates a container's endpoints: addresses, names of interfaces, names in DNS. No link is made
-//! here.
+//! Allocates a container's endpoints: addresses, interface names and DNS names. No interface is
+//! created here.
 
 use super::catalogue::Catalogue;
 use super::lease::Lease;
@@ -17,8 +17,8 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 impl Wiring<'_> {
-    /// Makes the namespace of a container that starts, and allocates its addresses. After an error,
-    /// `lease` holds what to release.
+    /// Creates the network namespace of a starting container, and allocates its addresses. After an
+    /// error, `lease` contains the resources to release.
     pub(crate) async fn begin(&self, lease: &mut Lease) -> Result<()> {
         let path = self.networks.netns_dir.join(self.id.to_string());
         lease.netns = Some(path.clone());
@@ -44,8 +44,8 @@ impl Wiring<'_> {
             .any(|end| end.dns_names.first().is_some_and(|old| old != self.name))
             && let Some(joined) = self.overlay.now()
         {
-            // The rename has happened already. Managers that miss it learn the name at the next
-            // start.
+            // A failure is only logged, because the rename has already happened. Managers that miss
+            // the update learn the new name at the container's next start.
             self.log_failure(
                 self.overlay.ask(&joined, self.id, self.name, &remote).await.map(drop),
             );
@@ -92,8 +92,9 @@ impl Wiring<'_> {
         names
     }
 
-    /// Builds an endpoint from the one that the managers have given, unless `lease` is in that
-    /// network already. The overlay fills in the remaining fields when it makes the link.
+    /// Builds an endpoint from the one that the managers have assigned, unless `lease` already has
+    /// an endpoint in that network. The overlay fills in the remaining fields when it creates the
+    /// interface.
     fn in_cluster(
         &self,
         lease: &Lease,
@@ -232,7 +233,8 @@ impl Wiring<'_> {
             || ["all", "default", &end.interface].iter().any(|scope| self.ipv6_is_off(scope))
     }
 
-    /// The lowest number that no interface has, and that no request names.
+    /// Returns the interface name with the lowest number that is neither in use nor specified by a
+    /// request.
     fn free_interface(&self, lease: &Lease, prefix: &str) -> String {
         let named = self
             .config

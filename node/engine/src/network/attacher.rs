@@ -1,14 +1,14 @@
-//! The seam to the managers, who hand out addresses on the cluster's networks.
+//! The interface to the managers, which allocate addresses in the cluster's networks.
 
 use async_trait::async_trait;
 use shoal_model::ContainerId;
 use shoal_model::network::{Attachment, AttachmentRequest};
 use shoal_model::rpc::RpcError;
 
-/// Asks the managers for addresses of containers that no service owns.
+/// Requests addresses from the managers for containers that don't belong to a service.
 #[async_trait]
 pub trait Attacher: Send + Sync + 'static {
-    /// Addresses in attachable networks. A repeated request returns the same ones.
+    /// Allocates addresses in attachable networks. Repeating a request returns the same addresses.
     async fn attach(
         &self,
         container: ContainerId,
@@ -16,6 +16,7 @@ pub trait Attacher: Send + Sync + 'static {
         requests: &[AttachmentRequest],
     ) -> Result<Attachment, RpcError>;
 
-    /// The container's interfaces are gone: its addresses are free. An unknown container is fine.
+    /// Releases a container's addresses after its interfaces have been removed. An unknown
+    /// container is not an error.
     async fn detach(&self, container: ContainerId) -> Result<(), RpcError>;
 }

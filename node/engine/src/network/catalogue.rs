@@ -1,4 +1,4 @@
-//! Which local networks there are, and who is in them. Pure bookkeeping.
+//! Tracks the local networks and the containers in them. This module does no I/O.
 
 use super::ipam::Ipam;
 use super::object::{Network, Pool};
@@ -21,7 +21,7 @@ pub(super) struct Catalogue {
     /// IP addresses that neighbours' ARP caches may still map to a MAC address that is not derived
     /// from the IP address.
     pub(super) misleading: BTreeSet<Ipv4Addr>,
-    /// Pairs of a container and a running one that has a `--link` to it.
+    /// Pairs of a link target and a running container that has a `--link` to it.
     pub(super) linked: BTreeSet<(ContainerId, ContainerId)>,
 }
 

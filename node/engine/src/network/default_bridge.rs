@@ -1,5 +1,5 @@
-//! The three networks that every engine has. The default bridge is made from the daemon's settings
-//! at each start.
+//! The three predefined networks of every engine. The default bridge is created from the daemon's
+//! settings at each start.
 
 use super::definition::{check_neighbours, check_pool, choose_gateway};
 use super::networks::{Networks, failed};
@@ -37,7 +37,7 @@ struct BridgeRecord {
     ipv6: Option<IpNet>,
 }
 
-/// The owner of the default bridge's link.
+/// The owner of the default bridge's interface.
 #[derive(Clone, Copy, PartialEq)]
 enum Owner {
     /// This daemon owns the bridge, and may still have to create it.
@@ -63,8 +63,8 @@ impl BridgeRecord {
 }
 
 impl Networks {
-    /// Adds the predefined networks to the catalogue. `running` is any container's endpoint on the
-    /// default bridge.
+    /// Adds the predefined networks to the catalogue. `running` is the default bridge endpoint of
+    /// any running container.
     pub(super) async fn predefine(&self, turn: &Turn, running: Option<&Endpoint>) -> Result<()> {
         let path = self.dir.join("networks.json");
         let known = read(&path)?;
@@ -155,8 +155,9 @@ impl Networks {
         Ok(self.default_network(record, link, pools))
     }
 
-    /// Whether the default bridge gets IPv6: if the settings ask for it, or if this daemon owns the
-    /// bridge on an IPv6-only machine, where containers would otherwise have no route out.
+    /// Returns whether the default bridge gets IPv6. It does if the settings request it. It also
+    /// does if this daemon owns the bridge on an IPv6-only machine, where containers would
+    /// otherwise have no outbound route.
     async fn wants_ipv6(&self, owner: Owner) -> Result<bool> {
         let is_ipv6_only =
             self.local.is_ipv6_only().await.map_err(failed("read the host's addresses"))?;
@@ -214,8 +215,9 @@ impl Networks {
         })
     }
 
-    /// The address of a vacant bridge that suits the settings and our other networks. Its subnet
-    /// grows to hold the range.
+    /// Returns an address of an existing, unused bridge that matches the settings and overlaps none
+    /// of this engine's other networks. The subnet is widened if necessary to contain the
+    /// configured range.
     fn inherited(&self, ipv6: bool, found: &[IpNet]) -> Option<IpNet> {
         let address = match self.fixed_range(ipv6) {
             None => *found.iter().find(|net| !is_link_local(net.addr()))?,
@@ -240,8 +242,8 @@ impl Networks {
         }
     }
 
-    /// The default bridge's pool: from the settings, else from a bridge that the user made, else
-    /// `last`, else a new one.
+    /// Returns the default bridge's pool. In order of preference, it comes from the settings, from
+    /// a bridge that the user created, from `last`, or is newly allocated.
     fn default_pool(
         &self,
         ipv6: bool,
@@ -287,7 +289,8 @@ fn is_automatic(address: &IpNet) -> bool {
     address.prefix_len() == 64 && address.network() == IpAddr::from([0xfe80, 0, 0, 0, 0, 0, 0, 0])
 }
 
-/// Reads the record of the predefined networks. A damaged one is renamed, and counts as missing.
+/// Reads the record of the predefined networks. A damaged record is renamed, and treated as
+/// missing.
 fn read(path: &Path) -> Result<Option<Record>> {
     let err = match disk::read_record(path) {
         // A record that a newer version wrote is not damaged, so it stays in place and the error is
@@ -301,7 +304,8 @@ fn read(path: &Path) -> Result<Option<Record>> {
     Ok(None)
 }
 
-/// A new record, with the default bridge as a running container knows it.
+/// Creates a new record. If a container is running on the default bridge, the bridge's details are
+/// taken from that container's endpoint.
 fn fresh(running: Option<&Endpoint>) -> Record {
     let id = running
         .map(|end| end.network_id.clone())

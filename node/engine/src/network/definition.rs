@@ -1,4 +1,5 @@
-//! Turns a request into a complete network: checks it, and chooses what it leaves open.
+//! Turns a request into a complete network definition: validates the request, and chooses the
+//! values that it does not specify.
 
 use super::catalogue::Catalogue;
 use super::object::{ENABLE_IPV4, ENABLE_IPV6, Network, Pool};
@@ -12,9 +13,9 @@ use crate::error::{EngineError, ErrorKind, Result};
 pub struct NetworkCreate {
     /// The network, still without its id and creation time.
     pub network: Network,
-    /// `None`: as the options say, else on.
+    /// Whether IPv4 is enabled. With `None`, the driver options decide, and the default is on.
     pub ipv4: Option<bool>,
-    /// `None`: as the options say, else off.
+    /// Whether IPv6 is enabled. With `None`, the driver options decide, and the default is off.
     pub ipv6: Option<bool>,
 }
 
@@ -73,7 +74,7 @@ pub(super) fn define(
     Ok((network, warnings.join("; ")))
 }
 
-/// Takes the settings of the configuration network, if one is named.
+/// Copies the settings from the network in `config_from`, if one is specified.
 fn inherit(network: &mut Network, known: &Catalogue) -> Result<bool> {
     if network.config_from.is_empty() {
         return Ok(false);
@@ -156,7 +157,7 @@ fn fill_pools(network: &mut Network, enabled: [bool; 2], free: &mut Subnets) -> 
     Ok(())
 }
 
-/// The first address of the range, unless the pool has a gateway.
+/// Sets the gateway to the first address of the range, unless the pool already has a gateway.
 pub(super) fn choose_gateway(pool: &mut Pool) {
     let reserved = pool.reserved();
     pool.gateway = pool.gateway.or_else(|| {
@@ -164,8 +165,8 @@ pub(super) fn choose_gateway(pool: &mut Pool) {
     });
 }
 
-/// Refuses a network that would share addresses or a link with another one in a way that can't
-/// work.
+/// Rejects a network whose addresses or host interface would conflict with those of another
+/// network.
 pub(super) fn check_neighbours(network: &Network, known: &Catalogue) -> Result<()> {
     let forbidden = |message: String| Err(EngineError::refused(ErrorKind::Forbidden, message));
     for (place, pool) in network.pools.iter().enumerate() {

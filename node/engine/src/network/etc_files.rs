@@ -44,7 +44,8 @@ pub(crate) fn changed_hosts(text: &str, old: &[String], new: &[String]) -> Strin
     kept.chain(added).flat_map(|line| [line, "\n"]).collect()
 }
 
-/// Rewrites a file in place, because the container has it mounted. It is never empty in between.
+/// Rewrites a file in place, because the container has it mounted. The file is never empty during
+/// the rewrite.
 pub(crate) fn edit(path: &Path, change: &dyn Fn(&str) -> String) -> io::Result<()> {
     let file = File::options().read(true).write(true).open(path)?;
     let mut bytes = Vec::new();
@@ -56,7 +57,7 @@ pub(crate) fn edit(path: &Path, change: &dyn Fn(&str) -> String) -> io::Result<(
     file.set_len(text.len() as u64)
 }
 
-/// Writes a container's resolv.conf, unless somebody has edited it, as Docker does.
+/// Writes a container's resolv.conf. As in Docker, a file that has been edited is left unchanged.
 pub(crate) fn update_resolv_conf(path: &Path, text: &str) -> io::Result<()> {
     let read = |path: &Path| {
         let mut bytes = Vec::new();
@@ -75,14 +76,16 @@ pub(crate) fn update_resolv_conf(path: &Path, text: &str) -> io::Result<()> {
     if is_edited || (old == new && !ours.is_empty()) {
         return Ok(());
     }
-    // The note has both the old and the new hash, since a crash may come between the two writes.
+    // The hash file contains both the old and the new hash, because a crash may happen between
+    // writing it and writing resolv.conf.
     std::fs::write(note, format!("{old} {new}"))?;
     let file = File::options().write(true).create(true).truncate(false).open(path)?;
     file.write_all_at(text.as_bytes(), 0)?;
     file.set_len(text.len() as u64)
 }
 
-/// The values of each line of a resolv.conf that has one of these keywords, and a value.
+/// Returns the values of each resolv.conf line that has one of these keywords and at least one
+/// value.
 fn directives<'a>(text: &'a str, keywords: &[&str]) -> Vec<Vec<&'a str>> {
     let mut found = Vec::new();
     for line in text.lines() {
@@ -103,7 +106,8 @@ pub(crate) fn nameservers(text: &str) -> Vec<IpAddr> {
 fn search_and_options(chosen: &DnsOptions, host: &str) -> (Vec<String>, Vec<String>) {
     let owned = |words: Vec<&str>| words.into_iter().map(str::to_owned).collect::<Vec<_>>();
     let search = match chosen.search.as_slice() {
-        // `domain` is the older keyword. The last line with either counts, whereas options add up.
+        // `domain` is the older keyword for `search`. Only the last line with either keyword
+        // counts, whereas `options` lines accumulate.
         [] => owned(directives(host, &["search", "domain"]).pop().unwrap_or_default()),
         [dot] if dot == "." => Vec::new(),
         own => own.to_vec(),
@@ -125,7 +129,7 @@ pub(crate) fn split_extra_host(entry: &str) -> Option<(&str, &str)> {
     (!name.is_empty() && is_host_address(address)).then_some((name, address))
 }
 
-/// Which of the host's name servers a container can ask.
+/// Which of the host's name servers a container can reach.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reach {
     /// The container is in the host's network, so it also reaches name servers on the loopback.
@@ -167,7 +171,8 @@ pub(crate) fn resolv_conf(chosen: &DnsOptions, host: &str, reach: Reach) -> Stri
     text
 }
 
-/// Resolver settings of a container whose names netd answers: the user's, else the host's.
+/// Returns the resolver settings for a container whose DNS queries netd answers: the user's
+/// settings, or else the host's.
 pub(crate) fn resolver_options(chosen: &DnsOptions, host: &str) -> DnsOptions {
     let (search, mut options) = search_and_options(chosen, host);
     if chosen.options.is_empty() {

@@ -1,4 +1,5 @@
-//! Addresses that the managers have to get back, on disk until they have acknowledged it.
+//! Addresses that must be returned to the managers. They are kept on disk until the managers have
+//! acknowledged their release.
 
 use super::attacher::Attacher;
 use crate::disk::{self, Durability, blocking};
@@ -15,7 +16,7 @@ use tokio::sync::{Mutex, Notify};
 
 /// Timeout for the managers' answer; the caller may try several of them in turn.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// First pause after a failure; it doubles with each.
+/// The initial retry delay. It doubles with each failure.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// Longest pause between two attempts.
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -43,7 +44,7 @@ pub(crate) struct Returns {
 }
 
 impl Returns {
-    /// Reads what an earlier engine left.
+    /// Loads the pending releases that an earlier engine has left.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         disk::create_dir_all(dir, 0o700)?;
         let path = dir.join("give-back.json");
@@ -64,7 +65,7 @@ impl Returns {
         })
     }
 
-    /// The addresses of this container are to be given back.
+    /// Queues this container's addresses for release.
     pub(crate) async fn add(&self, container: ContainerId) -> Result<()> {
         let mut pending = self.pending.lock().await;
         if pending.containers.insert(container) {
@@ -74,8 +75,9 @@ impl Returns {
         Ok(())
     }
 
-    /// The container starts again: it keeps its addresses. Waits for the end of a call about it
-    /// that is under way, so that the managers hear of the start last.
+    /// Cancels the release, because the container is starting again and keeps its addresses. Waits
+    /// for any release call for this container that is in flight, so that the managers receive the
+    /// start's request last.
     pub(crate) async fn cancel(&self, container: ContainerId) -> Result<()> {
         loop {
             let answered = self.answered.notified();
@@ -139,7 +141,7 @@ impl Returns {
         }
     }
 
-    /// One attempt; whether the managers have the addresses back.
+    /// Makes one attempt to release the addresses. Returns whether the managers have released them.
     async fn give_back(&self, attacher: &dyn Attacher, container: ContainerId) -> bool {
         {
             let mut pending = self.pending.lock().await;

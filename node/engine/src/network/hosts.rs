@@ -13,7 +13,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The servers behind systemd-resolved's stub, which containers can't reach.
+/// The file that lists the upstream servers of systemd-resolved. Containers can't reach its stub
+/// resolver.
 const RESOLVED_UPSTREAMS: &str = "/run/systemd/resolve/resolv.conf";
 const LOCALHOST_IPV6: &str = "::1\tlocalhost ip6-localhost ip6-loopback\nfe00::\tip6-localnet\nff00::\tip6-mcastprefix\n\
                               ff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n";
@@ -40,14 +41,15 @@ impl Wiring<'_> {
             lines.extend(addresses.iter().map(|address| format!("{address}\t{name}")));
         }
         lines.extend(self.host_lines(lease));
-        // These come last, because the first line with an address gives its canonical name.
+        // These additional names come last, because the first line with an address defines that
+        // address's canonical name.
         lines.extend(
             self.config.own_names.iter().map(|(address, name)| format!("{address}\t{name}")),
         );
         Ok(etc_files::changed_hosts(&text, &[], &lines))
     }
 
-    /// The lines of /etc/hosts that come and go with the lease.
+    /// Returns the lines of /etc/hosts that depend on the lease.
     pub(crate) fn host_lines(&self, lease: &Lease) -> Vec<String> {
         let names = etc_files::own_names(self.config, &self.hostname());
         let linked = lease
@@ -81,9 +83,9 @@ impl Wiring<'_> {
         etc_files::resolv_conf(&self.chosen_dns(), &host, reach)
     }
 
-    /// Whether netd also answers DNS queries on the default bridge. It does if that bridge was
-    /// given IPv6 because the host lacks IPv4. The host's name servers may then be loopback or
-    /// link-local addresses, and public ones are out of reach.
+    /// Returns whether netd also answers DNS queries on the default bridge. It does if that bridge
+    /// was given IPv6 because the host lacks IPv4. The host's name servers may then be loopback or
+    /// link-local addresses, and public name servers are unreachable.
     pub(super) fn borrows_resolver(&self, lease: &Lease) -> bool {
         !self.networks.options.ipv6 && lease.local().any(|end| end.ipv6.is_some())
     }
@@ -139,7 +141,8 @@ impl Wiring<'_> {
 }
 
 impl Lease {
-    /// The configuration for the container's processes. Its own variables win over those of links.
+    /// Returns the configuration for the container's processes, including the environment variables
+    /// from links. The container's own variables take precedence.
     pub(crate) fn with_link_environment(
         &self,
         config: &Arc<ContainerConfig>,

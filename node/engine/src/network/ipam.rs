@@ -1,5 +1,5 @@
-//! The owners of addresses. All local networks share one space, so two on one wire never give an
-//! address out twice.
+//! Tracks which container owns each address. All local networks share one address space, so two
+//! networks on the same layer 2 segment never allocate the same address.
 
 use super::object::Pool;
 use super::subnets::addresses;
@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// How long a freed address is passed over. Taking it earlier means waiting for the removal of its
-/// old link.
+/// How long a freed address is skipped during allocation. Reusing it earlier would mean waiting for
+/// its old interface to be removed.
 const REST: Duration = Duration::from_secs(1);
 
 /// How full a pool is.
@@ -25,7 +25,7 @@ pub struct PoolUsage {
 pub(super) struct Ipam {
     pub(super) reserved: BTreeSet<IpAddr>,
     taken: BTreeMap<IpAddr, ContainerId>,
-    /// The last owner of each free address that had one, and when it left.
+    /// For each free address that was in use before, its last owner and the time of its release.
     former: BTreeMap<IpAddr, (ContainerId, Instant)>,
 }
 
@@ -38,7 +38,8 @@ impl Ipam {
         self.taken.get(&address).copied()
     }
 
-    /// The lowest free address that no other container has just left; failing that, any free one.
+    /// Returns the lowest free address that no other container has just released, or else any free
+    /// address.
     pub(super) fn choose(
         &self,
         pool: &Pool,

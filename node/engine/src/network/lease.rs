@@ -17,7 +17,7 @@ use std::path::PathBuf;
 #[serde(default)]
 pub(crate) struct Lease {
     pub(crate) endpoints: Vec<Endpoint>,
-    /// This node asked the managers for addresses, and has to give them back.
+    /// Whether this node has requested addresses from the managers, and so has to release them.
     pub(crate) asked: bool,
     pub(crate) ports: Vec<PublishedPort>,
     /// The namespace that was made for the container.
@@ -25,7 +25,7 @@ pub(crate) struct Lease {
     pub(crate) links: Vec<Linked>,
 }
 
-/// The other end of a `--link`.
+/// The target container of a `--link`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Linked {
     pub(crate) id: ContainerId,
@@ -35,7 +35,8 @@ pub(crate) struct Linked {
     /// run.
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) ports: Vec<ContainerPort>,
-    /// `KEY=value` for the processes of the container that links.
+    /// The environment variables, as `KEY=value`, for the processes of the container that has the
+    /// link.
     pub(crate) environment: Vec<String>,
 }
 
@@ -56,8 +57,8 @@ impl Lease {
             .collect()
     }
 
-    /// The endpoints by priority, then local before overlay, dual-stack first, and by name.
-    /// Overlays keep their order.
+    /// Returns the endpoints sorted by priority, then local before overlay, then dual-stack first,
+    /// and finally by name. Overlay endpoints keep their relative order.
     pub(super) fn ranked(&self) -> Vec<&Endpoint> {
         let mut all: Vec<_> = self.endpoints.iter().collect();
         all.sort_by_key(|end| {
@@ -102,7 +103,8 @@ impl Endpoint {
         self.address.map(IpAddr::V4).into_iter().chain(self.ipv6.map(IpAddr::V6))
     }
 
-    /// Whether the endpoint has one IPv4 address, and the hardware address derived from it.
+    /// Returns whether the endpoint has exactly one IPv4 address, and a MAC address that is derived
+    /// from it.
     pub(super) fn is_plain(&self) -> bool {
         self.address.is_some()
             && self.ipv6.is_none()

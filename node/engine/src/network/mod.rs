@@ -1,7 +1,8 @@
-//! This node's networks, and the places of containers in them. docs/reference/local-networks.md
+//! This node's networks, and the containers' attachments to them. docs/reference/local-networks.md
 //! describes the behaviour.
 //!
-//! Nothing here knows actors: a container is an id, a name, a configuration and a [`Lease`].
+//! This module does not depend on actors. Here a container is just an id, a name, a configuration
+//! and a [`Lease`].
 
 mod allocate;
 mod attacher;

@@ -1,7 +1,7 @@
-//! The local networks as objects: created, found and removed.
+//! Creates, finds and removes local networks.
 //!
-//! A network exists while its record does. Its link is made before the record and removed after it,
-//! and the next start removes links without one.
+//! A network exists as long as its record does. Its host interface is created before the record and
+//! removed after it, and the next engine start removes interfaces that have no record.
 
 use super::catalogue::Catalogue;
 use super::definition::{NetworkCreate, define};
@@ -23,10 +23,12 @@ use std::net::{Ipv6Addr, UdpSocket};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The name of an empty file that exists while the cluster closes the cloud's metadata service.
+/// The name of an empty marker file that exists while the cluster blocks the cloud's metadata
+/// service.
 pub(super) const METADATA_CLOSED: &str = "cloud-metadata-closed";
 
-/// Shared by all actors. No lock but `changing` is held for longer than a lookup or a bind.
+/// The local networks, shared by all actors. Except for `changing`, no lock is held for longer than
+/// a lookup or a socket bind.
 pub(crate) struct Networks {
     pub(super) local: LocalNet,
     pub(super) netd: Arc<LocalFeed>,
@@ -43,7 +45,7 @@ pub(crate) struct Networks {
 }
 
 impl Networks {
-    /// Must run within a tokio runtime. There is no network before `restore`.
+    /// Must be called within a tokio runtime. No network exists until `restore` has been called.
     pub(crate) fn open(options: &EngineOptions) -> Result<Self> {
         let own = &options.network;
         let policy = HostPolicy {
@@ -141,8 +143,9 @@ impl Networks {
         Ok(network)
     }
 
-    /// Closes the cloud's metadata service to tasks, or opens it. A file keeps the choice for the
-    /// next engine, which writes its rules before any manager can tell it.
+    /// Blocks or unblocks the cloud's metadata service for tasks. The setting is persisted in a
+    /// file, because the next engine writes its packet filter rules before any manager can send it
+    /// the setting.
     pub(crate) async fn close_cloud_metadata(&self, closed: bool) -> Result<()> {
         let applied = self.local.close_metadata(closed).await;
         let dir = self.dir.clone();
@@ -158,9 +161,9 @@ impl Networks {
         noted.await.and(applied.map_err(failed("change the packet filter")))
     }
 
-    /// Warnings about chains of the host's firewall that stop containers' traffic, about ports that
-    /// it keeps closed, and about its rules that don't protect `published`. Programs of the host
-    /// listen on `served`.
+    /// Returns warnings about the host's firewall: chains that block containers' traffic, ports
+    /// that it keeps closed, and rules that don't protect the `published` ports. `served` are the
+    /// ports on which host programs listen.
     pub(crate) async fn firewall_warnings(
         &self,
         published: Vec<ListenPort>,
@@ -180,7 +183,7 @@ impl Networks {
         self.host_ports().all().collect()
     }
 
-    /// Takes an unused network out of the catalogue, so that nobody joins it any more.
+    /// Removes an unused network from the catalogue, so that no container can join it any more.
     fn withdraw(&self, text: &str) -> Result<Arc<Network>> {
         let mut catalogue = self.catalogue();
         let network = catalogue.find(text)?;
@@ -219,7 +222,8 @@ impl Networks {
         })
     }
 
-    /// Removes the link of a network that is not in the catalogue. Others may share its parent.
+    /// Removes the host interface of a network that is no longer in the catalogue, unless another
+    /// network shares that interface.
     pub(super) async fn remove_link(&self, network: &Network) {
         if let Some(link) = network.link()
             && !self.all().iter().any(|other| other.link().as_ref() == Some(&link))

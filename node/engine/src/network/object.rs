@@ -27,7 +27,8 @@ const MODE_IPV6: &str = "com.docker.network.bridge.gateway_mode_ipv6";
 const SOURCE_IPV4: &str = "com.docker.network.host_ipv4";
 const SOURCE_IPV6: &str = "com.docker.network.host_ipv6";
 const PARENT: &str = "parent";
-/// Auxiliary addresses that are the containers' router, for IPv4 and IPv6.
+/// The names of the auxiliary addresses that set the containers' default gateway, for IPv4 and
+/// IPv6.
 pub(super) const ROUTERS: [&str; 2] = ["DefaultGatewayIPv4", "DefaultGatewayIPv6"];
 
 // Each of these lists is in the order of the kernel's constants.
@@ -38,9 +39,9 @@ const IPVLAN_FLAGS: &[&str] = &["bridge", "private", "vepa"];
 /// A subnet of a network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pool {
-    /// In a request, an unspecified address asks for any subnet of that size.
+    /// The subnet. In a request, an unspecified address means any subnet of that size.
     pub subnet: IpNet,
-    /// The part from which addresses are chosen.
+    /// The range within the subnet from which addresses are allocated.
     pub range: Option<IpNet>,
     pub gateway: Option<IpAddr>,
     /// Addresses that no container gets, by name.
@@ -60,8 +61,8 @@ impl Pool {
         self.auxiliary.get(ROUTERS[usize::from(self.is_ipv6())]).copied().or(self.gateway)
     }
 
-    /// Addresses that no container gets. A subnet of two has neither a network nor a broadcast
-    /// address.
+    /// Returns the addresses that are never allocated to containers. A subnet with only two
+    /// addresses has neither a network nor a broadcast address.
     pub(super) fn reserved(&self) -> Vec<IpAddr> {
         let mut reserved: Vec<_> =
             self.gateway.iter().chain(self.auxiliary.values()).copied().collect();
@@ -73,7 +74,7 @@ impl Pool {
     }
 }
 
-/// A network of this node alone. It never changes.
+/// A network that is local to this node. It is immutable.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Network {
@@ -90,7 +91,7 @@ pub struct Network {
     pub config_only: bool,
     pub config_from: String,
     pub options: Labels,
-    /// These options are only reported, because the allocator has none.
+    /// These options are only reported, because the address allocator supports no options.
     pub ipam_options: Labels,
     pub labels: Labels,
 }
@@ -201,7 +202,7 @@ impl Network {
         })
     }
 
-    /// Refuses bad values. Returns the options that mean nothing to the driver.
+    /// Rejects invalid option values. Returns the options that the driver does not recognise.
     pub(super) fn check_options(&self) -> Result<Vec<&str>> {
         let mut unknown = Vec::new();
         for (key, value) in self.options.iter().filter(|(_, value)| !value.is_empty()) {

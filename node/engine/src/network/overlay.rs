@@ -1,8 +1,8 @@
-//! The networks of the cluster: how a container gets its places in them, and gives them back.
+//! Attaches containers to the cluster's networks, and detaches them again.
 //!
-//! The engine is unaware of the cluster. Addresses come with a task, or are asked for through an
-//! [`Attacher`]; links and rules are made by the node's overlay. Both appear once the node is part
-//! of a cluster.
+//! The engine is unaware of the cluster. Addresses are either supplied with a task or requested
+//! through an [`Attacher`]. Interfaces and rules are created by the node's overlay. The attacher
+//! and the overlay become available once the node is part of a cluster.
 
 use super::attacher::Attacher;
 use super::give_back::Returns;
@@ -35,20 +35,20 @@ pub(crate) struct Joined {
 enum Slot {
     /// The node is in no cluster.
     Absent,
-    /// The node is in a cluster whose networks are not there yet.
+    /// The node is in a cluster, but the cluster's networks are not available yet.
     Expected,
-    /// The node is in a cluster, and can't have its networks.
+    /// The node is in a cluster, but can't use the cluster's networks.
     Refused(String),
     Ready(Joined),
 }
 
-/// The cluster's networks as the engine has them.
+/// The engine's view of the cluster's networks.
 pub(crate) struct Overlay {
     slot: watch::Sender<Slot>,
     pub(crate) returns: Arc<Returns>,
     giving_back: Mutex<Option<AbortHandle>>,
-    /// Containers that exited while there was no overlay to detach them from. Locked while the
-    /// overlay is installed.
+    /// Containers that exited while there was no overlay to detach them from. The lock is held
+    /// while the overlay is being installed.
     missed: tokio::sync::Mutex<Vec<ContainerId>>,
 }
 
@@ -80,8 +80,8 @@ impl Overlay {
         self.giving_back.lock()
     }
 
-    /// Makes the overlay available. It may have adopted containers that have exited since; those
-    /// are detached first.
+    /// Makes the overlay available. The overlay may have adopted containers that have exited since
+    /// then, so those are detached first.
     pub(crate) async fn install(&self, joined: Joined) {
         let mut missed = self.missed.lock().await;
         for container in std::mem::take(&mut *missed) {
@@ -90,7 +90,7 @@ impl Overlay {
         self.slot.send_replace(Slot::Ready(joined));
     }
 
-    /// The node has left its cluster.
+    /// Removes the overlay after the node has left its cluster.
     pub(crate) fn remove(&self) {
         self.slot.send_replace(Slot::Absent);
     }
@@ -108,24 +108,25 @@ impl Overlay {
         }
     }
 
-    /// The node is in no cluster and on no way into one.
+    /// Returns whether the node is in no cluster, and is not about to join or rejoin one.
     pub(crate) fn is_absent(&self) -> bool {
         matches!(&*self.slot.borrow(), Slot::Absent)
     }
 
-    /// The node is in a cluster whose networks are not there yet.
+    /// Returns whether the node is in a cluster whose networks are not available yet.
     pub(crate) fn is_expected(&self) -> bool {
         matches!(&*self.slot.borrow(), Slot::Expected)
     }
 
-    /// Waits, without a timeout, until it is known whether this node has networks of a cluster.
+    /// Waits, without a timeout, until it is known whether cluster networks are available on this
+    /// node.
     pub(crate) async fn settled(&self) {
         let mut slots = self.slot.subscribe();
         // The wait can't fail, because the sender lives as long as `self`.
         drop(slots.wait_for(|slot| !matches!(slot, Slot::Expected)).await);
     }
 
-    /// The overlay; waits for it while the node comes back into its cluster.
+    /// Returns the overlay. If the node is still rejoining its cluster, this waits for the overlay.
     pub(crate) async fn ready(&self) -> Result<Joined> {
         let mut slots = self.slot.subscribe();
         let settled = slots.wait_for(|slot| !matches!(slot, Slot::Expected));
@@ -194,7 +195,7 @@ pub(crate) async fn attach(joined: &Joined, spec: &OverlayAttach) -> Result<Vec<
     }
 }
 
-/// Makes a running container have other networks than before.
+/// Changes the set of overlay networks that a running container is attached to.
 pub(crate) async fn change(joined: &Joined, spec: &OverlayAttach) -> Result<Vec<OverlayInterface>> {
     match joined.handle.change(spec).await {
         Ok(attached) => Ok(attached.interfaces),
@@ -234,7 +235,7 @@ fn attach_error(requests: &[AttachmentRequest], err: RpcError) -> EngineError {
     EngineError::Attach { name: names.join(", "), kind, reason: err.message }
 }
 
-/// Adds to the endpoints what only the overlay knows of them.
+/// Fills in the endpoint details that only the overlay knows.
 pub(super) fn describe(endpoints: &mut [ShownEndpoint], interfaces: &[OverlayInterface]) {
     for end in endpoints {
         let Some(interface) = interfaces.iter().find(|interface| interface.name == end.interface)

@@ -1,5 +1,5 @@
-//! Published ports: which addresses and ports of the host lead where. Also what else a lease asks
-//! of the packet filter and of netd.
+//! Published ports: maps host addresses and ports to containers. This module also computes the
+//! other packet filter rules and netd settings that a lease needs.
 
 use super::lease::Lease;
 use super::object::{HOST_BINDING, ICC};
@@ -17,19 +17,19 @@ use shoal_overlay_net::netd::LocalNeeds;
 use shoal_overlay_net::{LocalNetError, Transport};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Where the host's addresses of one family lead.
+/// The forwarding target for the host's addresses of one IP family.
 #[derive(Clone, Copy)]
 struct Target {
     address: IpAddr,
     /// Whether clients route directly to `address`, so that no port of the host is used.
     routed: bool,
-    /// The host's address for ports that name none.
+    /// The host address for port bindings that specify no address.
     default_host: Option<IpAddr>,
 }
 
 impl ContainerConfig {
-    /// Everything that is to be published. Fixed host ports come first, so that no chosen one is in
-    /// their way.
+    /// Returns all ports to publish. Fixed host ports come first, so that an automatically chosen
+    /// port can't take one of them.
     pub(crate) fn port_requests(&self) -> Vec<(ContainerPort, PortBinding)> {
         let host = &self.host;
         let mut requests = Vec::new();
@@ -59,7 +59,8 @@ impl ContainerConfig {
 }
 
 impl Wiring<'_> {
-    /// Reserves the host ports that `new` needs. Numbers that `old` has chosen stay.
+    /// Reserves the host ports that `new` needs. Port numbers that were chosen automatically for
+    /// `old` are kept.
     pub(super) fn choose_ports(&self, old: &Lease, new: &mut Lease) -> Result<()> {
         new.ports.clear();
         let targets = self.targets(new);
@@ -139,8 +140,8 @@ impl Wiring<'_> {
             .collect()
     }
 
-    /// The targets of published ports for IPv4 and IPv6. IPv6 leads to the IPv4 address of a
-    /// container without IPv6.
+    /// Returns the targets of published ports for IPv4 and IPv6. If the container has no IPv6
+    /// address, IPv6 traffic is forwarded to its IPv4 address.
     fn targets(&self, lease: &Lease) -> [Option<Target>; 2] {
         let [ipv4, ipv6] = [false, true].map(|ipv6| {
             lease.ranked().into_iter().find_map(|end| {
@@ -168,7 +169,7 @@ impl Wiring<'_> {
         [ipv4, ipv6.or(ipv4.filter(|target| !target.routed))]
     }
 
-    /// Each port of the host with its target, which may be of the other family.
+    /// Returns each host port with its target, which may be in the other IP family.
     fn forwards(&self, lease: &Lease) -> Vec<PortPublish> {
         let targets = self.targets(lease);
         let forward = |port: &PublishedPort| {
@@ -189,8 +190,8 @@ impl Wiring<'_> {
         let mut rules = ContainerRules { ports: self.forwards(lease), ..ContainerRules::default() };
         rules.ports.retain(|port| port.host.is_ipv4() == port.target.is_ipv4());
         if self.config.owner != Owner::User && !self.config.host.cloud_metadata {
-            // Packets of macvlan and ipvlan don't pass the host's filter, so only bridge and
-            // overlay addresses are kept from the metadata service.
+            // Packets from macvlan and ipvlan networks bypass the host's packet filter, so only
+            // bridge and overlay addresses are blocked from the metadata service.
             let is_routed =
                 |end: &&Endpoint| matches!(end.driver, Driver::Bridge | Driver::Overlay);
             let routed = lease.endpoints.iter().filter(is_routed);
@@ -204,8 +205,9 @@ impl Wiring<'_> {
                     (port.container.protocol, (own.addr(), port.container.port).into())
                 }));
             }
-            // The container's replies leave by its default route, wherever the request came in. So
-            // each interface may send from any of its bridge addresses.
+            // The container's replies leave through its default route, regardless of which
+            // interface the request arrived on. So each interface may send from any of the
+            // container's bridge addresses.
             if (!end.is_plain() || bridged().count() > 1)
                 && let Ok(Mac(mac)) = end.mac.parse()
             {

@@ -11,8 +11,8 @@ use crate::error::{EngineError, ErrorKind, Result};
 use shoal_model::network::ENDPOINT_INTERFACE_NAME;
 use std::net::IpAddr;
 
-/// Shorter prefixes of a local id are more likely the name of a network of the cluster, such as
-/// `db`.
+/// The minimum length of an id prefix that selects a local network. A shorter string, such as `db`,
+/// is more likely the name of a cluster network.
 const ID_PREFIX_MIN: usize = 6;
 
 impl ContainerConfig {
@@ -38,7 +38,8 @@ impl ContainerConfig {
         }
     }
 
-    /// The default bridge without settings is not stored, because the network mode implies it.
+    /// Stores the network requests. A request for the default bridge without any settings is not
+    /// stored, because the network mode implies it.
     pub(crate) fn set_network_requests(&mut self, mut requests: Vec<NetworkRequest>) {
         let by_mode = self.host.network_mode == NetworkMode::Bridge;
         let implied = by_mode && requests.first() == Some(&NetworkRequest::default_bridge());
@@ -46,13 +47,13 @@ impl ContainerConfig {
         self.networks = requests.split_off(usize::from(implied));
     }
 
-    /// Each start asks the managers for addresses.
+    /// Returns whether each start has to request addresses from the managers.
     pub(crate) fn needs_managers(&self) -> bool {
         self.networks.iter().any(|request| request.local_id.is_none())
     }
 }
 
-/// Completes the requests of a new container. That of its network mode comes first.
+/// Completes the network requests of a new container. The request for its network mode comes first.
 pub(crate) fn settle(
     networks: &Networks,
     overlay: &Overlay,
@@ -90,7 +91,8 @@ pub(crate) fn settle(
         requests.retain(|known| known.network != request.network);
         requests.insert(if request.network == first.network { 0 } else { requests.len() }, request);
     }
-    // Clients that name networks but no mode don't mean the default bridge as well.
+    // A client that specifies networks but no network mode does not want the default bridge in
+    // addition.
     if requests
         .first()
         .is_none_or(|request| request.network != first.network && !first.is_default_bridge())
@@ -118,7 +120,7 @@ pub(crate) fn settle(
     Ok(())
 }
 
-/// Finds the request's network, and checks that it can grant the request.
+/// Finds the request's network, and checks that the network supports the requested settings.
 pub(crate) fn resolve(
     networks: &Networks,
     overlay: &Overlay,
@@ -127,8 +129,8 @@ pub(crate) fn resolve(
     if request.network == "default" {
         DEFAULT_NETWORK.clone_into(&mut request.network);
     }
-    // A missing network is accepted here, and looked up again at the container's start. Clients
-    // would take "not found" from `create` for a missing image, and pull the image.
+    // A missing network is accepted here, and looked up again when the container starts. Clients
+    // would interpret "not found" from `create` as a missing image, and try to pull the image.
     let missing = || Some(Network { name: request.network.clone(), ..Network::default() }.into());
     let network = match find_local(networks, overlay, &request.network) {
         Err(EngineError::NoNetwork { .. }) => missing(),
@@ -163,7 +165,7 @@ fn invalid_endpoint(network: &str, reason: &str) -> EngineError {
     )
 }
 
-/// The settings that only a user-defined network can grant.
+/// Returns an error text if the request has settings that only a user-defined network supports.
 fn predefined_objection(request: &NetworkRequest) -> Option<&'static str> {
     if request.ipv4.is_some() || request.ipv6.is_some() {
         Some("user specified IP address is supported on user defined networks only")
@@ -174,7 +176,7 @@ fn predefined_objection(request: &NetworkRequest) -> Option<&'static str> {
     }
 }
 
-/// `None`: it may be a network of the cluster.
+/// Finds a local network. `None` means that the name may refer to a cluster network.
 pub(crate) fn find_local(
     networks: &Networks,
     overlay: &Overlay,

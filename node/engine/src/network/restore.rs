@@ -1,4 +1,4 @@
-//! The networks at the engine's start and end.
+//! Restores the networks when the engine starts, and shuts them down when it stops.
 
 use super::lease::Lease;
 use super::networks::{METADATA_CLOSED, Networks, failed};
@@ -16,14 +16,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the packet filter may differ from its model. Its loss is noticed sooner.
+/// The longest time for which the packet filter may differ from its desired state. A complete loss
+/// of the rules is detected sooner.
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 /// How long a change of the host's firewall may take to apply to published ports.
 const FIREWALL_PERIOD: Duration = Duration::from_secs(1);
 
 impl Networks {
     /// Ensures that the kernel and netd have the networks and the running containers' resources,
-    /// and nothing else of ours.
+    /// and removes any other resources of this engine.
     pub(crate) async fn restore(&self, running: &[(Wiring<'_>, &Lease)]) -> Result<()> {
         let turn = Turn::take().await;
         let presence =
@@ -122,8 +123,9 @@ impl Networks {
         };
         for id in files(&self.dir)?.iter().filter_map(id_of).collect::<BTreeSet<_>>() {
             let path = self.dir.join(format!("{id}.network.json"));
-            // 0.1.0 leaves the record's spare copy behind when it removes a network, so an unused
-            // network is not restored from its spare alone.
+            // Version 0.1.0 leaves the record's spare copy behind when it removes a network. So if
+            // only the spare copy exists and no container uses the network, the network is not
+            // restored.
             if !path.exists() && !used.contains(id.as_str()) {
                 tracing::warn!(network_id = id, "a network's record is gone; forgetting it");
                 disk::remove_spare(&path)?;

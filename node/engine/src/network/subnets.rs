@@ -5,18 +5,19 @@ use crate::error::{EngineError, ErrorKind, Result};
 use ipnet::IpNet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The pools, and what is in the way.
+/// The address pools, and the subnets that a new subnet must not overlap.
 pub(super) struct Subnets {
     pub(super) pools: Vec<AddressPool>,
     /// Other networks, and the host's own addresses.
     pub(super) used: Vec<IpNet>,
-    /// The host's routes. A VPN may claim all private addresses, so these are only avoided while
-    /// that is possible.
+    /// The host's routes. A VPN may route all private addresses, so these subnets are avoided only
+    /// as long as that is possible.
     pub(super) routed: Vec<IpNet>,
 }
 
 impl Subnets {
-    /// The first free subnet of a family, in the pool's size unless one is given.
+    /// Allocates the first free subnet of an IP family. It has the pool's subnet size unless `size`
+    /// is given.
     pub(super) fn take(&mut self, ipv6: bool, size: Option<u8>) -> Result<IpNet> {
         let search = |used: &[IpNet]| {
             let mut pools = self.pools.iter().filter(|pool| pool.base.addr().is_ipv6() == ipv6);
@@ -30,8 +31,8 @@ impl Subnets {
     }
 }
 
-/// The configured pools, else Docker's. IPv6 falls back on a unique local /48 that is made from
-/// `seed`, in hexadecimal.
+/// Returns the configured pools, or else Docker's default pools. For IPv6 the fallback is a unique
+/// local /48 derived from `seed`, which is a hexadecimal string.
 pub(super) fn pools(configured: &[AddressPool], seed: &str) -> Vec<AddressPool> {
     let pool = |base: IpAddr, bits, size| AddressPool { base: IpNet::new_assert(base, bits), size };
     let mut pools = configured.to_vec();

@@ -1,5 +1,5 @@
-//! Brings a container from one lease to another. A start, `connect`, `disconnect` and their
-//! rollbacks are all such changes of the lease.
+//! Changes a container's networking from one lease to another. A start, `connect`, `disconnect` and
+//! their rollbacks are all such lease changes.
 
 use super::lease::Lease;
 use super::networks::{Networks, failed};
@@ -35,13 +35,13 @@ pub(super) fn not_wired(err: LocalNetError) -> EngineError {
 }
 
 impl Wiring<'_> {
-    /// Makes the kernel and netd have `new` instead of `old`, and completes `new`. Releases
-    /// nothing: see [`Self::release_unused`].
+    /// Updates the kernel and netd from `old` to `new`, and fills in the remaining fields of `new`.
+    /// This releases nothing: see [`Self::release_unused`].
     pub(crate) async fn apply(&self, old: &Lease, new: &mut Lease) -> Result<()> {
         let Some(netns) = new.netns.clone() else { return Ok(()) };
         self.choose_ports(old, new)?;
         self.note_links(new);
-        // The rules are set before the links exist, so that no frame counts as spoofed.
+        // The rules are set before the interfaces exist, so that no frame is treated as spoofed.
         self.set_rules(old, self.rules(new)).await?;
         let needs = self.needs(new);
         let essential = needs.names.is_some()
@@ -77,8 +77,9 @@ impl Wiring<'_> {
         self.log_failure(set.map_err(EngineError::disk("change", note)));
     }
 
-    /// Brings back the interfaces and default routes that an unfinished change of an earlier engine
-    /// took away. Other containers are left alone: they may have set their own routes.
+    /// Restores the interfaces and default routes that an earlier engine removed in an unfinished
+    /// change. Containers without an unfinished change are left alone, because they may have set
+    /// their own routes.
     pub(super) async fn undo_interrupted(&self, lease: &Lease) -> Result<()> {
         let Some(netns) = lease.netns.as_ref().filter(|_| self.change_note().exists()) else {
             return Ok(());
@@ -103,13 +104,14 @@ impl Wiring<'_> {
         Ok(())
     }
 
-    /// The path of the file that marks an unfinished change of the container's networks. It is in
-    /// the directory of the namespaces, where a new engine removes whatever no container holds.
+    /// Returns the path of the file that marks an unfinished change of the container's networks.
+    /// The file is in the namespace directory, from which a new engine removes every entry that
+    /// belongs to no container.
     fn change_note(&self) -> PathBuf {
         self.networks.netns_dir.join(format!("{}.changing", self.id))
     }
 
-    /// Frees the addresses and host ports that `held` has and `kept` has not.
+    /// Releases the addresses and host ports that are in `held` but not in `kept`.
     pub(crate) fn release_unused(&self, held: &Lease, kept: &Lease) {
         let id = self.id.to_string();
         let ports: BTreeSet<_> = kept.ports.iter().collect();
@@ -130,8 +132,8 @@ impl Wiring<'_> {
         }
     }
 
-    /// Gives everything back at the end of a run. Ordinary links go with the namespace, a little
-    /// later.
+    /// Releases all network resources at the end of a run. Ordinary interfaces are removed together
+    /// with the namespace, slightly later.
     pub(crate) async fn release(&self, lease: &Lease) {
         let Some(netns) = &lease.netns else { return };
         let local = &self.networks.local;
@@ -139,8 +141,8 @@ impl Wiring<'_> {
         if let Err(err) = self.networks.netd.set(self.id, LocalNeeds::default()).await {
             tracing::warn!(container_id = %self.id, err = chain(&err), "failed to notify netd that a container ended");
         }
-        // These links are removed or silenced now, because the next container with their addresses
-        // would not find them by their names.
+        // These interfaces are removed or silenced immediately, because the next container that
+        // gets their addresses could not find them by name to remove them.
         for end in lease.local() {
             if end.driver != Driver::Bridge {
                 self.log_failure(self.unlink(netns, end).await);
@@ -148,8 +150,8 @@ impl Wiring<'_> {
                 self.log_failure(local.silence(&end.host_link).await.map_err(not_wired));
             }
         }
-        // This precedes the report of the exit, after which the managers may give the addresses to
-        // others.
+        // This happens before the exit is reported, because the managers may then give the
+        // addresses to other containers.
         if lease.asked || lease.overlay().next().is_some() {
             self.overlay.detach(self.id, lease.asked).await;
         }
@@ -157,7 +159,8 @@ impl Wiring<'_> {
         local.retire_netns(netns);
     }
 
-    /// Notes what a container holds that ran before this engine did.
+    /// Records the network resources of a container that was already running before this engine
+    /// started.
     pub(super) fn adopt(&self, lease: &Lease) {
         for end in lease.local() {
             self.networks.catalogue().enter(self.id, end);
@@ -174,8 +177,9 @@ impl Wiring<'_> {
         self.note_links(lease);
     }
 
-    /// Announces the container's addresses to its neighbours again, as at its start. That empties
-    /// its neighbour table, so a container that may have filled the table itself is left alone.
+    /// Announces the container's addresses to its neighbours again, as at its start. This flushes
+    /// the container's neighbour table, so it is skipped for a container that may have added its
+    /// own entries.
     pub(super) async fn announce_again(&self, lease: &Lease) -> Result<()> {
         let Some(netns) = lease.netns.as_ref().filter(|_| !self.administers_networks()) else {
             return Ok(());
@@ -264,8 +268,8 @@ impl Wiring<'_> {
         }
         let joins = inside.is_some();
         match self.route(netns, inside, old, new).await {
-            // Unless the container joins a local network, a routing error is only logged. So one
-            // that has broken its other interfaces can still leave a network.
+            // Unless the container is joining a local network, a routing error is only logged. A
+            // container that has broken its other interfaces can therefore still leave a network.
             routed if !joins => self.log_failure(routed.map_err(not_wired)),
             routed => routed.map_err(not_wired)?,
         }
@@ -305,10 +309,10 @@ impl Wiring<'_> {
                 Some(inside) => inside,
                 empty => empty.insert(Inside::enter(netns).await?),
             };
-            // The default route is removed from every interface that may have it. That is any
-            // overlay interface, since the overlay skips its internal networks. That includes the
-            // interface that is to get the route: if this undoes a failed change, the route may
-            // never have moved.
+            // The default route is removed from every interface that may have it. That includes all
+            // overlay interfaces, since the overlay skips its internal networks when it chooses
+            // one. It also includes the interface that is about to get the route, because when a
+            // failed change is being undone, the route may never have moved.
             let holders: Vec<_> =
                 before.into_iter().chain(old.overlay()).chain(before.and(local)).collect();
             for end in holders {
@@ -328,7 +332,8 @@ impl Wiring<'_> {
             .address
             .is_some_and(|address| self.networks.catalogue().misleading.remove(&address));
         match self.networks.local.attach(netns, &spec).await {
-            // Somebody removed the bridge, or the parent came after the daemon.
+            // The bridge has been removed, or the parent interface appeared only after the daemon
+            // started.
             Err(LocalNetError::NoLink { name }) if name == spec.parent => {
                 self.networks.ensure_link(&network).await?
             }

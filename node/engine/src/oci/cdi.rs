@@ -1,8 +1,8 @@
-//! The Container Device Interface: vendors' files say which nodes, mounts, variables and hooks a
-//! device needs.
+//! The Container Device Interface (CDI). Vendors' specification files list the device nodes,
+//! mounts, variables and hooks that a device needs.
 //!
-//! The files are read at each start that requests a device. Nothing in an image selects a device or
-//! reaches a hook.
+//! The files are read at each container start that requests a device. An image can't select a
+//! device or pass anything to a hook.
 
 use crate::config::DeviceRequest;
 use crate::error::{EngineError, Result};
@@ -31,14 +31,15 @@ pub(crate) struct Edits {
 pub(crate) struct Registry {
     /// For each file, the edits that all of its devices need.
     common: Vec<Value>,
-    /// By `vendor/class=name`: the index of the file, and the device's own edits.
+    /// The devices, keyed by `vendor/class=name`. Each value is the index of the specification
+    /// file, and the device's own edits.
     devices: BTreeMap<String, (usize, Value)>,
     /// A text that names the searched directories, and the files that can't be read.
     searched: String,
 }
 
-/// One file. Edits are read only when their device is requested, so that one that is not supported
-/// hides no other device.
+/// One specification file. A device's edits are parsed only when the device is requested, so that
+/// an unsupported edit does not hide the other devices.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Specification {
@@ -103,7 +104,7 @@ struct HookEdit {
 #[serde(from = "Value")]
 struct Text(String);
 
-/// Why a file of CDI is skipped.
+/// Why a CDI specification file is skipped.
 #[derive(Debug, thiserror::Error)]
 enum FileError {
     #[error(transparent)]
@@ -149,7 +150,7 @@ pub(crate) fn edits(requests: &[DeviceRequest], dirs: &[&Path]) -> Result<Edits>
 }
 
 impl Registry {
-    /// A broken file hides only its own devices.
+    /// Reads all specifications. An invalid file makes only its own devices unavailable.
     pub(crate) fn read(dirs: &[&Path]) -> Self {
         let mut registry = Self { searched: format!("searched {dirs:?}"), ..Self::default() };
         for dir in dirs {

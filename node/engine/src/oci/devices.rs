@@ -9,7 +9,8 @@ use std::fs::Metadata;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::Path;
 
-/// Directories of /dev that a container has of its own, or that hold no devices.
+/// Directories in /dev that are skipped, because every container has its own, or because they
+/// contain no devices.
 const OWN_DIRECTORIES: [&str; 4] = ["pts", "shm", "fd", "mqueue"];
 /// Devices that every container has already.
 const OWN_DEVICES: [&str; 8] =
@@ -17,8 +18,8 @@ const OWN_DEVICES: [&str; 8] =
 /// How many levels of directories below /dev are searched.
 const DEPTH_MAX: usize = 8;
 
-/// Nodes and rules of a container's devices. `named` are those of CDI, each with its access.
-/// Blocks.
+/// Returns the device nodes and cgroup rules for a container. `named` are the CDI devices, each
+/// with its access rights. This function blocks.
 pub(crate) fn devices(
     host: &HostConfig,
     mut named: Vec<(LinuxDevice, String)>,
@@ -89,7 +90,8 @@ fn cgroup_rule(text: &str) -> Option<Vec<LinuxDeviceCgroup>> {
     let major = number(major)?;
     let minor = number(minor)?;
     let kinds: &[_] = match kind {
-        // For `a`, cgroup v1 would ignore the numbers and the access, and allow everything.
+        // Type `a` is expanded to block and character devices, because cgroup v1 would ignore the
+        // numbers and the access rights of an `a` rule, and allow everything.
         "a" => &[LinuxDeviceType::B, LinuxDeviceType::C],
         "b" => &[LinuxDeviceType::B],
         "c" => &[LinuxDeviceType::C],
@@ -108,7 +110,7 @@ fn host_devices(dir: &Path, depth: usize, nodes: &mut Vec<LinuxDevice>) {
         let name = entry.file_name();
         let path = entry.path();
         let is_own = |own: &[&str]| depth == 0 && own.iter().any(|own| name == *own);
-        // Links are not followed: their targets are found as well.
+        // Symlinks are not followed, because the scan finds their targets anyway.
         let Ok(meta) = entry.metadata() else {
             continue;
         };

@@ -1,4 +1,4 @@
-//! Turns a merged configuration into the OCI description that the runtime runs.
+//! Turns a merged configuration into the OCI spec that the runtime runs.
 
 pub(crate) mod cdi;
 pub(crate) mod devices;
@@ -30,18 +30,18 @@ const TERM: &str = "TERM=xterm";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum NetworkNamespace {
     Host,
-    /// The one pinned or shown at a path.
+    /// The network namespace that is pinned or exposed at this path.
     Path(PathBuf),
 }
 
-/// Everything that the description depends on.
+/// All inputs that the OCI spec depends on.
 pub(crate) struct Inputs<'a> {
     pub(crate) config: &'a ContainerConfig,
     pub(crate) command: &'a Command,
     pub(crate) identity: &'a Identity,
     pub(crate) hostname: &'a str,
     pub(crate) mounts: &'a [MountPoint],
-    /// Files behind /etc/hosts and the like: (source, target).
+    /// The source and target of each file that is mounted in /etc, such as /etc/hosts.
     pub(crate) etc_files: Vec<(PathBuf, &'static str)>,
     pub(crate) rootfs: PathBuf,
     pub(crate) cgroup: PathBuf,
@@ -111,8 +111,8 @@ pub(crate) fn build(inputs: &Inputs<'_>) -> Result<Spec> {
     Ok(spec)
 }
 
-/// The user's sysctls, and Docker's for a network namespace of the container's own: there, users
-/// other than root may listen on every port, and ping.
+/// Returns the user's sysctls, plus Docker's defaults if the container has its own network
+/// namespace. Those defaults let non-root users listen on every port, and use ping.
 fn sysctls(config: &ContainerConfig) -> HashMap<String, String> {
     const OF_OWN_NETWORK: [(&str, &str); 2] = [
         ("net.ipv4.ip_unprivileged_port_start", "0"),
@@ -136,8 +136,8 @@ pub(crate) fn exec_process(
     let capabilities =
         if exec.privileged { capabilities::available() } else { capability_set(config)? };
     process.set_env(Some(environment(config, &identity.home, exec.tty, "")));
-    // Secrets can be added here, because an exec's description reaches the shim through its socket
-    // and is in no file.
+    // Secrets can be added here, because an exec's spec is sent to the shim through its socket and
+    // is never written to a file.
     for variable in &config.secret_env {
         variable.give_to(&mut process).map_err(|err| EngineError::conflict(chain(&err)))?;
     }
@@ -174,7 +174,7 @@ fn process(
         .set_oom_score_adj(Some(inputs.oom_score));
     if let Some(size) = config.host.console_size.filter(|_| config.tty) {
         let console = BoxBuilder::default().width(size.width).height(size.height).build();
-        // Both fields are set: it can't fail.
+        // Building the size can't fail, because both fields are set.
         process.set_console_size(console.ok());
     }
     for entry in &inputs.devices.env {
@@ -185,8 +185,8 @@ fn process(
     Ok(process)
 }
 
-/// A process of another user than root has the capabilities only in its bounding set, as in Docker:
-/// it gains them through set-user-ID programs alone.
+/// Returns the capability sets of a process. As in Docker, a non-root process has the capabilities
+/// only in its bounding set, so it can gain them only through set-user-ID programs.
 fn process_sets(
     identity: &Identity,
     capabilities: &[Capability],
@@ -202,8 +202,8 @@ fn process_sets(
 }
 
 fn user(identity: &Identity) -> User {
-    // The first group is in the list too: a process could otherwise drop it and so pass a check
-    // that denies it.
+    // The primary group is also added to the supplementary groups. Otherwise a process could drop
+    // that group, and so bypass a permission check that denies access to the group.
     let mut groups = vec![identity.gid];
     groups.extend(identity.groups.iter().filter(|gid| **gid != identity.gid));
     let mut user = User::default();
@@ -229,7 +229,7 @@ fn set_variable(env: &mut Vec<String>, entry: &str) {
     let (key, value) = match entry.split_once('=') {
         Some(("HOME", "")) => return,
         Some((key, _)) => (key, true),
-        // Every process gets a `HOME`. Without one the runtime would open the container's
+        // Every process gets a `HOME`. Without one, the runtime would open the container's
         // `/etc/passwd`, which may block.
         None if entry == "HOME" => return,
         None => (entry, false),
@@ -287,7 +287,7 @@ fn confine(config: &ContainerConfig, process: &mut Process) -> Result<()> {
     Ok(())
 }
 
-/// Checks the rights and limits of the container's processes. Returns the warnings.
+/// Validates the privileges and limits of the container's processes. Returns the warnings.
 pub(crate) fn check(config: &ContainerConfig) -> Result<Vec<String>> {
     rlimits(config)?;
     Security::of(&config.host)?.admit(&capability_set(config)?)

@@ -1,4 +1,4 @@
-//! A container's mounts in the runtime's terms.
+//! Converts a container's mounts to their OCI form.
 
 use crate::config::mount::Submounts;
 use crate::config::security::Security;
@@ -33,8 +33,8 @@ pub(crate) fn system(
     mounts
 }
 
-/// Adds the files of `/etc`, the mounts of devices, and the user's, which replace all others on
-/// their targets.
+/// Adds the files in `/etc`, the device mounts, and the user's mounts. A user's mount replaces any
+/// other mount on the same target.
 pub(crate) fn add_own(
     mounts: &mut Vec<Mount>,
     host: &HostConfig,
@@ -52,7 +52,7 @@ pub(crate) fn add_own(
     let files = etc_files.iter().map(|(source, target)| bind(source, target, &options));
     mounts.extend(files.chain(of_devices.iter().cloned()).filter(is_free));
     mounts.extend(points.iter().map(|point| user_mount(point, idmap, host.owns_binds)));
-    // A mount on a directory would hide earlier mounts below it.
+    // Sort by path depth, because a mount on a directory would hide earlier mounts below it.
     mounts[first_own..].sort_by_key(|mount| mount.destination().components().count());
     if let Some(map) = &host.id_map {
         for word in mounts.iter_mut().flat_map(|mount| mount.options_mut().iter_mut().flatten()) {
@@ -94,8 +94,8 @@ fn user_mount(point: &MountPoint, idmap: Option<&str>, owns_binds: bool) -> Moun
     options.extend(
         (point.submounts == Submounts::Writable).then_some(base::WRITABLE_SUBMOUNTS_OPTION),
     );
-    // Only the engine's own directories are idmapped, or the container's root would own files of
-    // the host.
+    // Only the engine's own directories are idmapped. Otherwise the container's root user would own
+    // files on the host.
     options.extend(
         idmap.filter(|_| owns_binds || (point.kind == MountPointKind::Volume && !point.has_device)),
     );

@@ -3,8 +3,8 @@
 
 use crate::error::{EngineError, Result};
 
-/// Largest number of a user or a group, as docker has it. The very largest ones mean "unchanged" to
-/// the kernel.
+/// The largest allowed user or group id, as in Docker. The kernel interprets the very largest
+/// values as "unchanged".
 const ID_MAX: u32 = i32::MAX as u32;
 
 /// The contents of the image's /etc/passwd and /etc/group. A missing file is empty.
@@ -62,7 +62,8 @@ impl Accounts {
     pub(crate) fn resolve(&self, user: &str, extra: &[String]) -> Result<Identity> {
         let (user, group) = user.split_once(':').unwrap_or((user, ""));
         let number: Option<u32> = if user.is_empty() { Some(0) } else { user.parse().ok() };
-        // A number is never a name: an image could otherwise map the user `1000` to root.
+        // A number is never looked up as a name. Otherwise an image could map the user `1000` to
+        // root.
         let line = self
             .passwd_lines()
             .find(|line| number.map_or(line.name == user, |uid| line.uid == uid));

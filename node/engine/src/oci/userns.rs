@@ -12,12 +12,12 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// The name that `default` stands for. It needs no account.
+/// The user name that the setting `default` stands for. No account with that name is needed.
 const DEFAULT_NAME: &str = "dockremap";
 /// The first subordinate id that `useradd` assigns, and how many it gives to a user.
 const DEFAULT_RANGE: (u32, u32) = (100_000, 65_536);
 
-/// Reads the ids for `USER[:GROUP]`. For `default`, they are reserved at the first use.
+/// Reads the subordinate ids for `USER[:GROUP]`. For `default`, they are reserved on first use.
 pub(crate) fn id_map(setting: &str) -> Result<Option<IdMap>> {
     if setting.is_empty() {
         return Ok(None);
@@ -32,7 +32,7 @@ fn subordinate_ids(mut owner: &str, accounts: &str, table: &str) -> Result<IdRan
         owner = DEFAULT_NAME;
         reserve_default(table).map_err(EngineError::disk("reserve ids in", table))?;
     }
-    // Both the setting and the table may have the name or the number.
+    // Both the setting and the subordinate id file may use either the name or the numeric id.
     let accounts = fs::read_to_string(accounts).unwrap_or_default();
     let mut accounts =
         accounts.lines().map(|line| line.split(':').step_by(2).take(2).collect::<Vec<_>>());
@@ -72,8 +72,8 @@ fn reserve_default(table: &str) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Gives a remapped container a network namespace in which its capabilities count, in place of the
-/// new one at `path`.
+/// Replaces the new network namespace at `path` with one in which a remapped container's
+/// capabilities are effective.
 pub(crate) async fn own_network(host: &HostConfig, path: &Path) -> Result<()> {
     let Some(map) = host.id_map.clone() else { return Ok(()) };
     let failed = EngineError::disk("create a user namespace for", path.to_owned());
@@ -86,8 +86,8 @@ pub(crate) async fn own_network(host: &HostConfig, path: &Path) -> Result<()> {
 
 /// A new network namespace that belongs to a new user namespace with these ids. Blocks.
 ///
-/// A process with threads can't create a user namespace, so a child does, and only waits to be
-/// killed.
+/// A multi-threaded process can't create a user namespace, so a child process creates it and then
+/// just waits to be killed.
 fn owned_network(map: &IdMap) -> io::Result<File> {
     let flags = libc::c_long::from(libc::CLONE_NEWUSER | libc::CLONE_NEWNET | libc::SIGCHLD);
     let daemon = Pid::this();
@@ -97,7 +97,8 @@ fn owned_network(map: &IdMap) -> io::Result<File> {
         libc::syscall(libc::SYS_clone, flags, 0usize, 0usize, 0usize, 0usize)
     })?;
     if pid == 0 {
-        // SAFETY: these calls take integers, and no lock that another thread may have held.
+        // SAFETY: these calls take only integer arguments, and acquire no lock that another thread
+        // may have held.
         unsafe {
             libc::close_range(0, libc::c_uint::MAX, 0);
             libc::prctl(libc::PR_SET_PDEATHSIG, libc::c_long::from(libc::SIGKILL));

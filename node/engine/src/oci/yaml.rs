@@ -5,7 +5,8 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 const DEPTH_MAX: usize = 64;
-/// Bytes that all aliases together may copy. A few lines could otherwise fill the memory.
+/// The maximum number of bytes that all YAML aliases together may expand to. Without a limit, a few
+/// lines could exhaust the memory.
 const ALIAS_BYTES_MAX: usize = 1 << 20;
 
 /// Why a text can't be read as YAML.
@@ -71,7 +72,7 @@ fn plain(text: &str) -> Value {
     match text {
         "" | "~" | "null" => Value::Null,
         "true" | "false" => (text == "true").into(),
-        // Other spellings of numbers stay text, so that nothing of them is lost.
+        // Numbers in any other notation stay strings, so that their exact spelling is preserved.
         _ => text
             .parse::<i64>()
             .ok()

@@ -1,4 +1,4 @@
-//! The one owner of all volumes of this node.
+//! The actor that owns all volumes of this node.
 
 use super::{VolumeDir, VolumeRecord};
 use crate::actors::{AbortOnPanic, MAILBOX_CAPACITY, message};
@@ -143,7 +143,7 @@ impl Handler<ListVolumes> for VolumeActor {
     }
 }
 
-/// A container mounts these volumes: they can't be removed.
+/// Records that a container mounts these volumes, so that they can't be removed.
 pub(crate) struct UseVolumes {
     pub(crate) container: ContainerId,
     pub(crate) names: Vec<String>,

@@ -16,7 +16,8 @@ use shoal_model::Timestamp;
 use shoal_model::volume::sharing::is_local_driver;
 use std::path::{Path, PathBuf};
 
-/// The file beside a volume's directory with the id under which its plugin has mounted it.
+/// The file next to a volume's directory that contains the id under which the plugin has mounted
+/// the volume.
 const MOUNT_ID_FILE: &str = "mount-id";
 
 #[derive(Debug, Clone)]
@@ -26,8 +27,8 @@ pub(crate) struct Drivers {
 }
 
 impl Drivers {
-    /// Makes a volume unless it exists. A name without a driver means a plugin's volume, if one has
-    /// it.
+    /// Creates a volume unless it exists. If no driver is given and a plugin has a volume with this
+    /// name, that volume is used.
     pub(crate) async fn ensure(
         &self,
         By(mut wanted, author): By<EnsureVolume>,
@@ -77,13 +78,13 @@ impl Drivers {
         volumes.dedup_by(|later, first| later.name == first.name);
     }
 
-    /// Removes an unused volume. With `force`, the record of a plugin that fails or is gone is
-    /// removed all the same.
+    /// Removes an unused volume. With `force`, the volume's record is removed even if its plugin
+    /// fails or is missing.
     pub(crate) async fn remove(&self, name: &str, force: bool, author: Author) -> Result<()> {
         let volume = self.find(name).await?;
         let is_plugins = !is_local_driver(&volume.driver);
-        // The actor refuses a volume that is in use. If one is taken into use meanwhile, its plugin
-        // refuses.
+        // The actor refuses to remove a volume that is in use. If a container starts using the
+        // volume in the meantime, the plugin refuses.
         if is_plugins && volume.used_by.is_empty() {
             let removal = async { self.plugins.find(&volume.driver).await?.remove(name).await };
             removal.await.or_else(|err| if force { Ok(()) } else { Err(err) })?;
@@ -94,7 +95,7 @@ impl Drivers {
         }
     }
 
-    /// Mounts a volume's device or its plugin's directory on its own directory.
+    /// Mounts a volume's device, or its plugin's directory, on the volume's own directory.
     pub(crate) async fn mount(&self, name: &str) -> Result<()> {
         let volume = self.volumes.send(GetVolume(name.to_owned())).await??;
         let VolumeInfo { driver, options, mountpoint: path, .. } = volume;
@@ -120,8 +121,8 @@ impl Drivers {
         .await
     }
 
-    /// Tells the plugin that the volume at `path` is no longer in use. Any other path needs
-    /// nothing.
+    /// Tells the plugin that the volume at `path` is no longer in use. Does nothing if `path` is
+    /// not a plugin's volume.
     pub(crate) async fn release(&self, path: &Path) -> Result<()> {
         let note = path.with_file_name(MOUNT_ID_FILE);
         let name = path.parent().and_then(Path::file_name).and_then(|it| it.to_str());

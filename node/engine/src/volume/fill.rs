@@ -15,13 +15,14 @@ use std::path::Path;
 /// The directory that a volume's initial content is copied into. It counts as incomplete until it
 /// is renamed to `FILLED`.
 const FILLING: &str = ".filling";
-/// The directory with a volume's initial content, once that is complete and on the disk. The
-/// content then moves into the volume. After a crash, the move is finished at the next opportunity.
+/// The directory that contains a volume's initial content once that content is complete and on
+/// disk. The content is then moved into the volume. After a crash, the move is completed at the
+/// next opportunity.
 const FILLED: &str = ".filled";
 
-/// Fills what `point` mounts, if that is an empty directory. A device is filled in place, because
-/// nothing can be renamed into it. So is a subpath, because containers control the directories that
-/// lead to it.
+/// Populates the source of `point` if it is an empty directory. A volume with a device is populated
+/// in place, because nothing can be renamed into it. A subpath is populated in place too, because
+/// containers control its parent directories.
 pub(crate) fn fill_mount(
     point: &MountPoint,
     copy: impl FnOnce(&Path) -> Result<bool>,
@@ -49,9 +50,9 @@ fn lock(volume: &Path) -> Result<Flock<File>> {
         .map_err(|(_, errno)| EngineError::disk("lock", volume)(errno.into()))
 }
 
-/// Lets `copy` write the first content of the volume whose data directory is `data`, if that is
-/// empty. `copy` returns whether there was anything to copy. Blocks, including while another caller
-/// fills the same volume.
+/// If the volume's data directory `data` is empty, calls `copy` to write the volume's initial
+/// content. `copy` returns whether there was anything to copy. This function blocks, including
+/// while another caller populates the same volume.
 fn fill(data: &Path, copy: impl FnOnce(&Path) -> Result<bool>) -> Result<()> {
     let volume = data.parent().unwrap_or(data);
     let lock = lock(volume)?;
@@ -85,8 +86,8 @@ pub(crate) fn finish(volume: &Path) -> Result<()> {
     let data = volume.join("_data");
     let moved = move_entries(&filled, &data);
     moved.map_err(EngineError::disk("move the image's content to", &data))?;
-    // The source is renamed before its removal, so that it is never copied again over what the
-    // volume's users have written since.
+    // The source directory is renamed before it is removed, so that it is never copied again over
+    // data that containers have written since.
     let spent = volume.join(FILLING);
     fs::rename(&filled, &spent).map_err(EngineError::disk("rename", &filled))?;
     disk::sync_dir(volume)?;
@@ -97,9 +98,9 @@ fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         match fs::rename(entry.path(), to.join(entry.file_name())) {
-            // A user of the volume created that name first.
+            // A container that uses the volume has already created an entry with that name.
             Err(err) if is_taken(&err) => {}
-            // Nothing can be renamed into a subvolume.
+            // Files can't be renamed across a subvolume boundary, so they are copied instead.
             Err(err) if err.kind() == io::ErrorKind::CrossesDevices => {
                 copy_into(&Root::open(from)?.top()?, &Root::open(to)?)?;
                 return Ok(nix::unistd::syncfs(File::open(to)?)?);

@@ -1,7 +1,8 @@
 //! Which containers run on each volume, and which may start on it.
 //!
-//! A start first notes its run and then reads the volume's marks. Closing first writes the mark and
-//! then reads the runs. So at least one of the two sees the other.
+//! A container start first registers its run, and then reads the volume's marks. Closing a volume
+//! first writes the mark, and then reads the runs. So if the two race, at least one of them sees
+//! the other.
 
 use super::marks::Mark;
 use crate::config::owner::Owner;
@@ -28,24 +29,24 @@ pub enum Gate {
 pub struct VolumeRun {
     pub container: ContainerId,
     pub is_task: bool,
-    /// Its shim has a fencing deadline.
+    /// Whether the container's shim has a fencing deadline.
     pub is_fenced: bool,
-    /// It has a mount of the volume that is not read-only.
+    /// Whether the container has a writable mount of the volume.
     pub writes: bool,
 }
 
-/// The gates of all volumes.
+/// The start restrictions (gates) of all volumes.
 #[derive(Debug)]
 pub(crate) struct Gates {
     volumes: PathBuf,
-    /// Has a file for each volume that the managers have confirmed in this boot.
+    /// A directory with one file for each volume that the managers have confirmed since this boot.
     confirmed: PathBuf,
     runs: watch::Sender<BTreeMap<ContainerId, Run>>,
-    /// The volumes whose containers are frozen. Starts on them wait.
+    /// The volumes whose containers are frozen. Containers that use these volumes wait to start.
     frozen: watch::Sender<Option<Vec<String>>>,
 }
 
-/// Keeps starts on a volume waiting until it is dropped.
+/// A guard that blocks container starts on the frozen volumes until it is dropped.
 pub(crate) struct HeldStarts<'a>(&'a watch::Sender<Option<Vec<String>>>);
 
 impl Drop for HeldStarts<'_> {
@@ -94,7 +95,7 @@ impl Gates {
         })
     }
 
-    /// Notes a run until [`Self::leave`].
+    /// Registers a container's run until [`Self::leave`] is called.
     pub(crate) fn enter(
         &self,
         id: ContainerId,
@@ -109,13 +110,14 @@ impl Gates {
         }
     }
 
-    /// Notes a stray until [`Self::leave`]. No other writer starts on its volumes meanwhile.
+    /// Registers a stray container until [`Self::leave`] is called. Meanwhile no other writer can
+    /// start on its volumes.
     pub(crate) fn enter_stray(&self, id: ContainerId, stray: Stray) {
         let run = Run { stray: Some(stray), ..Run::default() };
         self.runs.send_modify(|runs| drop(runs.insert(id, run)));
     }
 
-    /// Like [`Self::enter`], once none of the volumes is frozen.
+    /// Like [`Self::enter`], but first waits until none of the volumes is frozen.
     pub(crate) async fn enter_thawed(
         &self,
         id: ContainerId,
@@ -139,8 +141,9 @@ impl Gates {
         }
     }
 
-    /// Makes starts on these volumes wait until the guard is dropped. It first waits for any other
-    /// freeze to end: there is one at a time, because a container may have other volumes too.
+    /// Blocks container starts on these volumes until the guard is dropped. It first waits for any
+    /// other freeze to end. Only one freeze runs at a time, because a container may use other
+    /// volumes too.
     pub(crate) async fn hold_starts(&self, names: &[&str]) -> HeldStarts<'_> {
         let mut changes = self.frozen.subscribe();
         let take = |frozen: &mut Option<Vec<String>>| {
@@ -202,9 +205,9 @@ impl Gates {
         Ok(())
     }
 
-    /// Refuses a container that would be the second writer of a single-writer volume, or of one
-    /// that a stray writes. A start notes its run first, so of two concurrent starts at least one
-    /// sees the other.
+    /// Refuses a container that would be the second writer of a single-writer volume, or of a
+    /// volume that a stray container writes to. A start registers its run before this check, so of
+    /// two concurrent starts at least one sees the other.
     pub(crate) fn check_writers(&self, id: ContainerId, points: &[MountPoint]) -> Result<()> {
         for MountPoint { name, .. } in volumes(points).filter(|point| point.writable) {
             if let Some(pid) = self.runs.borrow().values().find_map(|run| run.stray_on(name)) {
@@ -234,8 +237,8 @@ impl Gates {
         Mark::Closed.set(&volume, gate == Gate::Closed)
     }
 
-    /// Lets containers start on a volume until the next reboot, and after it only once this is
-    /// called again. Blocks.
+    /// Allows containers to start on a volume until the next reboot. After a reboot, they may start
+    /// only once this has been called again. This function blocks.
     pub(crate) fn confirm(&self, name: &str) -> Result<()> {
         disk::create_dir_all(&self.confirmed, 0o700)?;
         let path = self.confirmed.join(name);
@@ -243,7 +246,8 @@ impl Gates {
         Mark::Copied.set(&self.volumes.join(name), true)
     }
 
-    /// Lets containers start on a volume after any reboot. Blocks.
+    /// Allows containers to start on a volume after a reboot without confirmation. This function
+    /// blocks.
     pub(crate) fn unconfirm(&self, name: &str) -> Result<()> {
         Mark::Copied.set(&self.volumes.join(name), false)
     }

@@ -1,7 +1,7 @@
-//! What the cluster has noted on a volume's data.
+//! Marks: flags that the cluster sets on a volume's data.
 //!
-//! Each mark is an empty file beside the volume's record. It follows the data through every rename,
-//! and it takes no block, so a volume can still be moved off a full disk.
+//! Each mark is an empty file next to the volume's record. It moves with the data through every
+//! rename. It uses no disk block, so a volume can still be moved off a full disk.
 
 use crate::disk;
 use crate::error::{EngineError, Result};
@@ -12,8 +12,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use tokio::sync::watch;
 
-/// Says whose data this is: that of one epoch of a volume of the cluster. No two volumes of a node
-/// have the same.
+/// Identifies data as belonging to one epoch of one cluster volume. No two volumes on a node have
+/// the same marker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct GenerationMarker {
     pub volume_id: VolumeId,
@@ -23,30 +23,30 @@ pub struct GenerationMarker {
 /// What this daemon knows about the generation markers on its disk. Clones share it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Markers {
-    /// Is touched after each change of a generation marker, and of the name of a volume that has
-    /// one.
+    /// Signalled whenever a generation marker changes, or a volume that has one is renamed.
     pub(crate) changes: watch::Sender<()>,
-    /// The generation markers that a leader has confirmed as those of its volumes' present data.
+    /// The generation markers that a leader has confirmed as identifying the current data of its
+    /// volumes.
     pub(crate) confirmed: watch::Sender<BTreeSet<GenerationMarker>>,
 }
 
-/// A fact about a volume.
+/// A flag on a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Mark {
-    /// It was staged, and all of it is on the disk.
+    /// The volume was staged, and all of its data is on disk.
     Sealed,
-    /// It was renamed to make way for other data.
+    /// The volume is retained: it was renamed so that other data could take its name.
     Aside,
-    /// No container may start on it.
+    /// No container may start on the volume.
     Closed,
-    /// Only fenced containers may write to it.
+    /// Only fenced containers may write to the volume.
     Fenced,
-    /// It has or had standby copies, so another node may have taken its place while this machine
-    /// was off.
+    /// The volume has or had standby copies, so another node may have become its primary node while
+    /// this machine was off.
     Copied,
-    /// Only one container at a time may write to it.
+    /// Only one container at a time may write to the volume.
     OneWriter,
-    /// A container has mounted it as a project's data directory.
+    /// A container has mounted the volume as a project's data directory.
     DataDirectory,
 }
 

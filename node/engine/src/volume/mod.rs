@@ -37,8 +37,8 @@ const RECORD_FILE: &str = "volume.json";
 /// The directory of the staged volumes.
 const STAGED: &str = ".staged";
 
-/// How many notices of created or removed volumes may wait for a listener. One that falls further
-/// behind checks its volume again.
+/// The maximum number of volume creation or removal notifications that are queued for a listener. A
+/// listener that falls further behind rechecks its volume.
 const CHANGES_WAITING_MAX: usize = 64;
 
 /// The record of a volume.
@@ -60,17 +60,18 @@ impl VolumeRecord {
     }
 }
 
-/// Where volumes are on disk. Its actor creates and removes one at a time.
+/// The directory that contains the volumes. The volume actor creates and removes them one at a
+/// time.
 #[derive(Debug, Clone)]
 pub(crate) struct VolumeDir(
     PathBuf,
-    /// Gets the name of each volume that is created or removed.
+    /// Broadcasts the name of each volume that is created or removed.
     pub(crate) broadcast::Sender<String>,
     pub(crate) marks::Markers,
 );
 
 impl VolumeDir {
-    /// Opens the directory and clears what was half made or half removed.
+    /// Opens the directory, and cleans up partly created or partly removed volumes.
     pub(crate) fn open(root: PathBuf) -> Result<Self> {
         disk::create_dir_all(&root, 0o700)?;
         for entry in fs::read_dir(&root).map_err(EngineError::disk("read", &root))? {
@@ -99,7 +100,8 @@ impl VolumeDir {
         self.0.join(name).join("_data")
     }
 
-    /// Every volume with a readable record; the others are named in the log and left alone.
+    /// Loads every volume that has a readable record. The other volumes are logged and left
+    /// untouched.
     pub(crate) fn load(&self) -> Result<BTreeMap<String, VolumeRecord>> {
         let mut found = BTreeMap::new();
         for entry in fs::read_dir(&self.0).map_err(EngineError::disk("read", &self.0))? {
@@ -173,7 +175,7 @@ impl VolumeDir {
     pub(crate) fn remove(&self, name: &str) -> Result<()> {
         self.announce(name);
         let path = self.0.join(name);
-        // The files of a mounted device are not ours to delete.
+        // The files on a mounted device don't belong to the engine, and must not be deleted.
         if crate::host::mounts::is_mounted(&self.data(name))? {
             crate::host::mounts::unmount(&self.data(name))?;
         }
@@ -197,8 +199,8 @@ impl VolumeDir {
         }
     }
 
-    /// Tells listeners that the volume is created or removed. This may be called before the change,
-    /// because the actor answers a listener only afterwards.
+    /// Notifies listeners that the volume is being created or removed. This may be called before
+    /// the change, because the actor handles a listener's query only after the change is complete.
     fn announce(&self, name: &str) {
         // Nobody may be listening.
         drop(self.1.send(name.to_owned()));
@@ -218,11 +220,11 @@ impl VolumeDir {
     }
 }
 
-/// The record of the volume in `home`. One that is gone is made anew if the data is there, without
-/// labels and options.
+/// Reads the record of the volume in `home`. If the record is missing but the data exists, the
+/// record is rebuilt without labels and options.
 ///
-/// An empty or mounted directory may be the mount point of a device or a plugin. As a plain volume
-/// it would let a database start without its data, so it gets no record.
+/// No record is rebuilt for an empty or mounted directory, because it may be the mount point of a
+/// device or a plugin. Treating it as a plain volume would let a database start without its data.
 fn read_or_rebuild(home: &Path) -> Result<Option<VolumeRecord>> {
     let path = home.join(RECORD_FILE);
     let found = disk::read_record_or_spare(&path)?;
@@ -245,7 +247,7 @@ fn read_or_rebuild(home: &Path) -> Result<Option<VolumeRecord>> {
     Ok(Some(record))
 }
 
-/// Half made or half removed.
+/// Returns whether the entry is a partly created or partly removed volume.
 fn is_leftover(entry: &fs::DirEntry) -> bool {
     entry.file_name().as_encoded_bytes().starts_with(b".")
 }

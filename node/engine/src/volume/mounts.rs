@@ -28,16 +28,16 @@ pub(crate) struct VolumeRequest {
     pub(crate) labels: Labels,
 }
 
-/// A mount as requested: volumes have neither path nor, if anonymous, name yet.
+/// A mount as requested. A volume has no path yet, and an anonymous volume has no name yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct MountRequest {
     pub(crate) point: MountPoint,
     pub(crate) volume: VolumeRequest,
 }
 
-/// The mounts of a merged configuration, parents before children. The user's own win over the
-/// `inherited` ones, which win over anonymous volumes. Two of the user's own on one target are
-/// refused.
+/// Returns the mounts of a merged configuration, with parents before children. The user's mounts
+/// take precedence over the `inherited` ones, which take precedence over anonymous volumes. Two
+/// user mounts on the same target are rejected.
 pub(crate) fn requests(
     config: &ContainerConfig,
     inherited: Vec<MountPoint>,
@@ -75,8 +75,9 @@ pub(crate) fn requests(
     Ok(found.into_values().collect())
 }
 
-/// Gives a bind of Docker's socket the daemon's own, if the machine has no such file. A directory
-/// of that name is left over from a bind whose source was created.
+/// Redirects a bind mount of Docker's socket to this daemon's socket, if the machine has no such
+/// file. A directory with the socket's name is only a leftover from a bind mount whose missing
+/// source was created.
 pub(crate) fn redirect_docker_socket(point: &mut MountPoint, own: &Path) {
     let source = Path::new(&point.source);
     let is_socket = DOCKER_SOCKETS.iter().any(|it| source == Path::new(it));
@@ -177,7 +178,8 @@ pub(crate) fn clean_path(path: &str) -> String {
     format!("/{}", parts.join("/"))
 }
 
-/// Whether the text of a path stays below its start. Links are the runtime's concern.
+/// Returns whether a path lexically stays below its starting directory. Symlinks are handled by the
+/// runtime.
 fn is_local(path: &str) -> bool {
     let deeper = |depth: u32, part| match part {
         "" | "." => Some(depth),
@@ -188,7 +190,8 @@ fn is_local(path: &str) -> bool {
 }
 
 fn tmpfs(target: &str, options: &str) -> Result<MountPoint> {
-    // The runtime would take these for a bind of the path `tmpfs`.
+    // The `bind` options are rejected, because the runtime would treat the mount as a bind mount of
+    // the path `tmpfs`.
     if let Some(word) =
         options.split(',').find(|word| word.ends_with("bind") && !word.contains('='))
     {
@@ -227,7 +230,7 @@ fn parse_bind(text: &str) -> Result<MountPoint> {
     Ok(point)
 }
 
-/// Applies the options of the short form. Each kind may be there once.
+/// Applies the options of the short form. Each kind of option may appear only once.
 fn apply_mode(point: &mut MountPoint, mode: &str) -> Result<()> {
     // Labels for SELinux and hints for other systems have no effect here.
     let kinds: [&[&str]; 5] = [
@@ -288,8 +291,8 @@ fn from_mount(mount: &ContainerMount) -> Result<MountRequest> {
             point.mode = words.join(",");
         }
         MountSource::Image(name) => {
-            // Of all images, only uploaded bind mounts can be writable, because they are mounted as
-            // a copy.
+            // The only image mounts that can be writable are uploaded bind mounts, because they are
+            // mounted as a copy.
             point.writable &= repository_of(&name).is_some();
             point.name = name;
         }

@@ -9,7 +9,7 @@ use std::path::Path;
 
 type Options = BTreeMap<String, String>;
 
-/// The words of mount(8) that set and clear a flag.
+/// The mount(8) options that set and clear each flag.
 const FLAGS: [(&str, &str, MsFlags); 15] = [
     ("ro", "rw", MsFlags::MS_RDONLY),
     ("nosuid", "suid", MsFlags::MS_NOSUID),
@@ -47,8 +47,8 @@ pub(super) fn check(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Mounts a volume's device on `target`. It blocks for as long as a file server takes. The error
-/// leaves out the option `o`, which may hold a password.
+/// Mounts a volume's device on `target`. This blocks for as long as a file server takes to respond.
+/// The error omits the option `o`, which may contain a password.
 pub(crate) fn mount_device(options: &Options, target: &Path) -> Result<()> {
     let [kind, device, words] =
         ["type", "device", "o"].map(|key| options.get(key).map_or("", String::as_str));
@@ -76,7 +76,8 @@ pub(crate) fn mount_device(options: &Options, target: &Path) -> Result<()> {
     })
 }
 
-/// Flags and data for mount(2). The kernel looks up no names, so servers get their address here.
+/// Returns the flags and data for mount(2). The kernel does not resolve host names, so server names
+/// are resolved to addresses here.
 fn arguments(kind: &str, device: &str, words: &str) -> io::Result<(MsFlags, String)> {
     let mut flags = MsFlags::empty();
     let mut data = Vec::new();
@@ -91,7 +92,7 @@ fn arguments(kind: &str, device: &str, words: &str) -> io::Result<(MsFlags, Stri
         match (flag, word.split_once('=')) {
             (Some((on, _, flag)), _) => flags.set(*flag, *on == word),
             (_, Some(("addr" | "ip", name))) if server.is_some() => server = Some(name),
-            // Empty words are kept too, because CIFS writes a comma in a password as two.
+            // Empty options are kept too, because CIFS escapes a comma in a password as two commas.
             _ if !words.is_empty() => data.push(word.to_owned()),
             _ => {}
         }

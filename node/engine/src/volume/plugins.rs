@@ -27,9 +27,9 @@ const DOCKER_DIRS: [&str; 3] =
     ["/run/docker/plugins", "/etc/docker/plugins", "/usr/lib/docker/plugins"];
 /// The longest wait for a plugin to make, mount or remove a volume, as in Docker.
 const WORK_TIMEOUT: Duration = Duration::from_secs(120);
-/// The longest wait for an answer on which users of other volumes wait too.
+/// The timeout for a plugin query that users of other volumes also have to wait for.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a mount waits for a plugin that is not there, as in Docker.
+/// How long a mount waits for a missing plugin to start, as in Docker.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a mount checks whether a missing plugin has started.
 const START_PERIOD: Duration = Duration::from_millis(250);
@@ -41,18 +41,19 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Plugins {
     greetings: Arc<Mutex<BTreeMap<String, Greeting>>>,
-    /// The volumes that each plugin has last listed.
+    /// The volumes in each plugin's most recent listing.
     listed: Arc<Mutex<BTreeMap<String, BTreeSet<String>>>>,
 }
 
 /// The handshake with a plugin.
 #[derive(Debug)]
 struct Greeting {
-    /// The inode of the plugin's file and the time of its last change. A plugin that starts again
-    /// makes a new socket.
+    /// The inode and the change time of the plugin's file. They reveal a restart of the plugin,
+    /// because it then creates a new socket.
     file: (u64, i64, i64),
     is_running: bool,
-    /// `None` until it has answered, and `Some(None)` if it is a plugin of another kind.
+    /// The handshake result. It is `None` until the plugin has responded, and `Some(None)` if it is
+    /// not a volume plugin.
     plugin: Option<Option<VolumePlugin>>,
 }
 
@@ -74,7 +75,7 @@ struct Question<'a> {
     id: Option<&'a str>,
 }
 
-/// The fields of all answers, as [`decode`] gives them.
+/// The fields of all plugin responses, as [`decode`] returns them.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Answer {
@@ -113,7 +114,7 @@ struct JsonSpec {
 }
 
 impl Plugins {
-    /// The plugin with this name, once it has said that it provides volumes.
+    /// Returns the plugin with this name, after it has confirmed that it provides volumes.
     pub(crate) async fn find(&self, name: &str) -> Result<Plugin> {
         let Some(plugin) = self.scan().into_iter().find(|it| it.name == name) else {
             let message = format!(
@@ -156,8 +157,8 @@ impl Plugins {
         Err(EngineError::PluginAbsent { kind: ErrorKind::Unavailable, message })
     }
 
-    /// The volume plugins that have answered, by name. It never waits: a new plugin shows in a
-    /// later call.
+    /// Returns the volume plugins that have responded so far, sorted by name. This never waits, so
+    /// a new plugin appears only in a later call.
     pub(crate) fn known(&self) -> Vec<VolumePlugin> {
         let found = self.scan();
         let mut greetings = self.greetings();
@@ -175,15 +176,16 @@ impl Plugins {
         greetings.values().filter_map(|it| it.plugin.clone().flatten()).collect()
     }
 
-    /// The names of each plugin's volumes. For a plugin that does not answer soon, they are those
-    /// of its last answer.
+    /// Returns the names of each plugin's volumes. If a plugin does not respond in time, its
+    /// previous listing is used.
     pub(crate) async fn list(&self) -> Vec<(String, BTreeSet<String>)> {
         let list = async |plugin: Plugin| (plugin.name.clone(), self.names(&plugin).await);
         join_all(self.scan().into_iter().map(list)).await
     }
 
-    /// The name of a plugin that has this volume. One that is silent still counts if it has listed
-    /// the volume before, or else an empty local volume would take the name.
+    /// Returns the name of a plugin that has this volume. An unresponsive plugin still counts if it
+    /// has listed the volume before. Otherwise an empty local volume would be created under that
+    /// name.
     pub(crate) async fn owner(&self, volume: &str) -> Option<String> {
         let has = async |plugin: Plugin| {
             let question = Question { name: Some(volume), ..Question::default() };
@@ -216,8 +218,8 @@ impl Plugins {
         }
     }
 
-    /// Finds `NAME.sock`, `NAME.spec` and `NAME.json`, also in a directory `NAME`. The first of a
-    /// name counts.
+    /// Finds `NAME.sock`, `NAME.spec` and `NAME.json`, including in a subdirectory `NAME`. If a
+    /// name occurs several times, the first file wins.
     fn scan(&self) -> Vec<Plugin> {
         let entries = |dir: &str| std::fs::read_dir(dir).into_iter().flatten().flatten();
         let mut found = BTreeMap::new();
@@ -257,13 +259,14 @@ impl Plugin {
     pub(crate) async fn remove(&self, volume: &str) -> Result<()> {
         let question = Question { name: Some(volume), ..Question::default() };
         let Err(refusal) = self.order("Remove", question).await else { return Ok(()) };
-        // The protocol has no error code for a volume that is gone already, as after its removal on
-        // another node. So the refusal counts only if the plugin still lists the volume.
+        // The protocol has no error code for a volume that no longer exists, for example because
+        // another node has removed it. So the plugin's error is reported only if the plugin still
+        // lists the volume.
         let listed = self.order("List", Question::default()).await?.volumes;
         if listed.iter().flatten().any(|it| it.name == volume) { Err(refusal) } else { Ok(()) }
     }
 
-    /// Mounts a volume for the user `id`, and returns where.
+    /// Mounts a volume under the mount id `id`, and returns the mount point.
     pub(crate) async fn mount(&self, volume: &str, id: &str) -> Result<PathBuf> {
         let question = Question { name: Some(volume), opts: None, id: Some(id) };
         let path = self
@@ -302,12 +305,12 @@ impl Plugin {
         answer.inspect_err(|err| tracing::debug!(%err, "a volume plugin was left out")).ok()
     }
 
-    /// A call that the plugin may refuse, which shows in [`Answer::err`].
+    /// Calls the plugin. If the plugin refuses, its error is returned in [`Answer::err`].
     async fn work(&self, verb: &str, question: Question<'_>) -> Result<Answer> {
         self.call(&format!("VolumeDriver.{verb}"), question, WORK_TIMEOUT).await
     }
 
-    /// A call whose refusal is an error.
+    /// Calls the plugin, and returns an error if the plugin refuses.
     async fn order(&self, verb: &str, question: Question<'_>) -> Result<Answer> {
         let answer = self.work(verb, question).await?;
         self.accepted(&format!("VolumeDriver.{verb}"), answer)
@@ -375,13 +378,13 @@ async fn exchange(
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await?.to_bytes();
         read_answer(status, String::from_utf8_lossy(&body).trim())
     };
-    // The connection ends when the sender is dropped. If it breaks earlier, the answer has the
-    // error.
+    // The connection closes when the sender is dropped. If it breaks earlier, the response future
+    // returns the error.
     tokio::join!(answer, connection).0
 }
 
-/// The answer with this status and body. The reason of a failure is its `Err`, or else the body
-/// itself.
+/// Parses a response from its status and body. For a failure, the reason is the `Err` field, or
+/// else the body itself.
 fn read_answer(status: http::StatusCode, body: &str) -> Result<Answer, Failure> {
     let answer = decode::<Answer>(body);
     if status.is_success() {
@@ -395,9 +398,9 @@ fn read_answer(status: http::StatusCode, body: &str) -> Result<Answer, Failure> 
     Ok(Answer { err: Some(reason), ..Answer::default() })
 }
 
-/// Reads JSON as Go's decoder does, with which plugins are tested: only the first value counts, the
-/// case of a key does not matter, and `null` is the same as nothing. The fields of `T` have names
-/// in lower case.
+/// Parses JSON as Go's decoder does, because plugins are tested against that decoder. Only the
+/// first value is read, keys are case-insensitive, and `null` is the same as a missing field. The
+/// field names of `T` must be in lower case.
 fn decode<T: DeserializeOwned + Default>(text: &str) -> serde_json::Result<T> {
     let first = serde_json::Deserializer::from_str(text).into_iter::<Value>().next();
     match first.transpose()?.and_then(normalized) {

@@ -1,10 +1,11 @@
 //! The files in a node's copy of an uploaded bind mount. Containers may change a copy at any time,
 //! so every path is resolved inside it. Everything here blocks.
 //!
-//! The copy of a directory is the whole volume, and that of a file is [`CONTENT`] in it. Each file
-//! gets a time just before the volume's creation. So a web server's caches notice a new version,
-//! and a file with another time is one that a container has written. A container can also set that
-//! time, so [`HASHES_FILE`] has the last word.
+//! An uploaded directory is copied to the root of the volume, and an uploaded file to [`CONTENT`]
+//! in the volume. Each file's modification time is set to just before the volume's creation. This
+//! lets a web server's caches notice a new version, and any file with a different time must have
+//! been written by a container. A container can also set that same time, so [`HASHES_FILE`] is the
+//! final check.
 
 use crate::info::VolumeInfo;
 use nix::fcntl::AtFlags;
@@ -20,16 +21,17 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-/// Files in this directory do not count as written by a container. Python writes it beside all code
-/// that it runs, and makes it again when it is gone.
+/// Files in this directory do not count as written by a container. Python creates it next to all
+/// code that it runs, and recreates it if it is deleted.
 const PYTHON_CACHE: &[u8] = b"__pycache__";
 
-/// The file beside the volume's data with a hash for each file as it was sent. Its modification
-/// time is one at which the copy had no other files. Without this file, the copy counts as written,
-/// and so is kept.
+/// The file next to the volume's data that contains a hash of each file as it was uploaded. Its
+/// modification time is a time at which the copy contained only the uploaded files. If this file is
+/// missing, the copy counts as written to, and so is kept.
 const HASHES_FILE: &str = "sent-hashes";
 
-/// The deepest level of directories that any walk visits, so no file below that level was sent.
+/// The maximum directory depth that any walk visits. No file below that depth can have been
+/// uploaded.
 const DEPTH_MAX: usize = 256;
 
 /// Copies `content` into the empty directory `to`, which becomes the data of `volume`.
@@ -37,8 +39,8 @@ pub(crate) fn fill(content: &Node, to: &Path, volume: &VolumeInfo) -> io::Result
     let root = Root::open(to)?;
     let mut extractor = Extractor::new(&root, Path::new("/"), Clash::Refuse);
     let mtime = (original_time(volume), 0);
-    // A deployer can build an image that is named like that of an uploaded bind mount, with
-    // anything in it. So devices, set-id bits and extended attributes are dropped.
+    // A deployer can build an image with arbitrary content and name it like the image of an
+    // uploaded bind mount. So devices, set-id bits and extended attributes are dropped.
     let mut sink = |entry: Entry, data: &mut dyn BufRead| {
         if matches!(entry.kind, Kind::CharDevice | Kind::BlockDevice) {
             return Ok(());
@@ -64,8 +66,8 @@ pub(crate) fn fill(content: &Node, to: &Path, volume: &VolumeInfo) -> io::Result
     fs::write(volume.mountpoint.with_file_name(HASHES_FILE), hashes)
 }
 
-/// A file that a container has written, or a directory that it has made too large to search. New
-/// owners and modes don't count, nor do empty directories and mount points.
+/// Returns a file that a container has written, or a directory that a container has made too large
+/// to search. Changed owners and modes are ignored, as are empty directories and mount points.
 pub(crate) fn first_written(volume: &VolumeInfo) -> io::Result<Option<Written>> {
     // A second is subtracted, because the kernel's clock for file times lags a little.
     let began = SystemTime::now() - Duration::from_secs(1);
@@ -75,7 +77,8 @@ pub(crate) fn first_written(volume: &VolumeInfo) -> io::Result<Option<Written>> 
         lines => (lines?, fs::metadata(&record)?.mtime()),
     };
     let sent: BTreeSet<&[u8]> = lines.split(|byte| *byte == b'\n').collect();
-    // Only those files are read that the kernel has seen change, or whose directory may have moved.
+    // A file's content is read only if its ctime shows a change, or if its directory may have been
+    // moved.
     let mut touched: Option<PathBuf> = None;
     let mut entries = 0_u64;
     let mut found = None;
@@ -98,7 +101,7 @@ pub(crate) fn first_written(volume: &VolumeInfo) -> io::Result<Option<Written>> 
         Ok(found.is_none() && !path.ends_with(PYTHON_CACHE))
     })?;
     if found.is_none() {
-        // If this fails, the next search only reads more.
+        // If this fails, the only effect is that the next search reads more files.
         drop(File::open(&record).and_then(|file| file.set_modified(began)));
     }
     Ok(found.map(|path| if path == CONTENT { Written::File } else { Written::InDirectory(path) }))
@@ -125,7 +128,8 @@ fn hash_of(path: &[u8], node: &Node) -> io::Result<String> {
     Ok(hasher.finish().hex().to_owned())
 }
 
-/// Makes a mount point that is missing. A file is dated 1970, unlike one that a container makes.
+/// Creates a missing mount point. A file's modification time is set to 1970, to distinguish it from
+/// files that a container creates.
 pub(crate) fn make_mount_point(root: &Root, path: &Path, is_dir: bool) -> io::Result<()> {
     if root.follow(path)?.is_some() {
         return Ok(());
@@ -135,7 +139,8 @@ pub(crate) fn make_mount_point(root: &Root, path: &Path, is_dir: bool) -> io::Re
     file.map_or(Ok(()), |file| file.open()?.set_modified(std::time::UNIX_EPOCH))
 }
 
-/// Gives all that root owns in `dir` to a user, unless `dir` has another owner already.
+/// Changes the owner of everything in `dir` that root owns to the given user, unless `dir` itself
+/// already has another owner.
 pub(crate) fn hand_over(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
     let top = Root::open(dir)?.top()?;
     if uid == 0 || top.stat.st_uid != 0 {
@@ -150,12 +155,12 @@ pub(crate) fn hand_over(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
         }
         Ok(!is_deepest(path))
     })?;
-    // The directory comes last, so that the work is repeated after a crash.
+    // The directory's own owner is changed last, so that the work is repeated after a crash.
     Ok(give(&top)?)
 }
 
-/// The modification time of the files as they were sent. It lies at least a whole second before the
-/// volume's creation, because the kernel's clock for file times lags a little.
+/// Returns the modification time that the uploaded files are given. It is at least a whole second
+/// before the volume's creation, because the kernel's clock for file times lags slightly.
 const fn original_time(volume: &VolumeInfo) -> i64 {
     volume.created.seconds() - 2
 }

@@ -1,8 +1,9 @@
 //! Sources of mounts that the engine mounts on the host: volumes with a device, images, shareable
 //! `/dev/shm`.
 //!
-//! Each is mounted for its first user and unmounted after its last. Nothing about that is on disk:
-//! the kernel knows what is mounted, and a new engine counts the running containers again.
+//! Each source is mounted for its first user and unmounted after its last. None of this is stored
+//! on disk: the kernel knows what is mounted, and a new engine recounts the users from the running
+//! containers.
 
 use crate::config::{HostConfig, IpcSharing};
 use crate::disk::{self, blocking};
@@ -35,8 +36,8 @@ pub(crate) struct Sources {
 
 #[derive(Default)]
 struct Book {
-    /// The users of each mount point. Its lock is held while it is mounted, so a slow server delays
-    /// only its users.
+    /// The number of users of each mount point. A counter's lock is held while its source is being
+    /// mounted, so a slow server delays only the users of that mount point.
     users: BTreeMap<PathBuf, Arc<tokio::sync::Mutex<usize>>>,
     runs: BTreeMap<ContainerId, (Held, Arc<Vec<MountPoint>>)>,
     images: BTreeMap<ContainerId, Vec<ImageLease>>,
@@ -69,7 +70,8 @@ impl Sources {
             .then(|| self.dir.join(format!("shm-{id}")))
     }
 
-    /// Binds a new image mount to the image that its name means now.
+    /// Resolves the name in a new image mount, and pins the mount to the image that the name
+    /// currently refers to.
     pub(crate) fn find_image(&self, point: &mut MountPoint) -> Result<()> {
         let image =
             self.images.resolve(&point.name).map_err(|err| resolve_error(&point.name, err))?;
@@ -83,7 +85,7 @@ impl Sources {
         self.dir.join(image_id.replace(':', "-"))
     }
 
-    /// Keeps the mounted images until [`Self::forget`].
+    /// Protects the mounted images from removal until [`Self::forget`] is called.
     pub(crate) fn keep_images(&self, id: ContainerId, points: &[MountPoint]) -> Result<()> {
         for point in points.iter().filter(|point| !point.image_id.is_empty()) {
             let image = self.images.resolve(&point.image_id);
@@ -99,8 +101,8 @@ impl Sources {
         drop(leases);
     }
 
-    /// Mounts what a run needs, until [`Self::end_run`]. Also takes over the run of an earlier
-    /// engine.
+    /// Mounts the sources that a run needs, until [`Self::end_run`] is called. This is also used to
+    /// adopt a run from an earlier engine.
     pub(crate) async fn begin_run(
         &self,
         id: ContainerId,
@@ -116,7 +118,7 @@ impl Sources {
         Ok(())
     }
 
-    /// Publishes `mount` for each volume.
+    /// Publishes a `mount` event for each volume.
     pub(crate) async fn announce(&self, id: ContainerId, points: &[MountPoint]) {
         for point in points.iter().filter(|point| point.kind == MountPointKind::Volume) {
             let event = volume_event("mount", point, id)
@@ -149,7 +151,7 @@ impl Sources {
         done
     }
 
-    /// Unmounts what an earlier engine left, and no running container uses.
+    /// Unmounts the sources that an earlier engine left mounted and that no running container uses.
     pub(crate) async fn sweep(&self) -> Result<()> {
         let volumes = self.drivers.volumes.send(ListVolumes).await?.into_iter();
         let devices = volumes.filter(|one| one.is_elsewhere()).map(|one| one.mountpoint);
@@ -193,7 +195,8 @@ impl Sources {
                 tracing::warn!(err = chain(&err), "a plugin keeps an unused volume mounted");
             }
             let mut book = self.book();
-            // If only the book and this call hold the counter, nobody is waiting for it.
+            // If only `book` and this call hold a reference to the counter, no other task is
+            // waiting for it.
             if Arc::strong_count(&counter) == 2 {
                 book.users.remove(&path);
             }
@@ -225,7 +228,7 @@ impl Sources {
                     Ok(layers) => layers.lower,
                     Err(err) => return Err(failed(std::io::Error::other(chain(&err)))),
                 };
-                // overlayfs wants two layers. The empty mount point is one.
+                // overlayfs requires at least two layers, so the empty mount point is added as one.
                 lower.push(path.clone());
                 let layers = Layers { lower, upper: None };
                 blocking("image mount", move || rootfs::mount_at(&layers, &path).map_err(failed))
@@ -249,8 +252,8 @@ impl Sources {
     }
 }
 
-/// Mounts the btrfs images that the engine's start has failed to mount. They stay mounted until
-/// they are removed.
+/// Mounts the btrfs images that could not be mounted when the engine started. They stay mounted
+/// until they are removed.
 async fn mount_images(points: &[MountPoint]) -> Result<()> {
     for point in points.iter().filter(|point| point.kind == MountPointKind::Volume) {
         let data = Path::new(&point.source);

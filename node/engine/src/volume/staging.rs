@@ -1,7 +1,7 @@
-//! Stages data beside the volumes, and puts it in the place of one.
+//! Stages data next to the volumes, and swaps it in to replace a volume.
 //!
-//! A staged volume is a whole volume directory in `.staged`, so one rename activates it. Nothing
-//! here deletes a volume: the one that is in the way gets another name.
+//! A staged volume is a complete volume directory in `.staged`, so a single rename activates it.
+//! Nothing here deletes a volume: a volume that is replaced is renamed instead.
 
 use super::actor::{ANONYMOUS_LABEL, VolumeActor};
 use super::marks::{GenerationMarker, Mark};
@@ -20,10 +20,11 @@ use std::path::{Path, PathBuf};
 /// Part of the name of every retained volume.
 const ASIDE: &str = ".aside-";
 
-/// Leaves enough characters in a name for [`ASIDE`] and two numbers.
+/// The maximum length of the original name within a retained volume's name. It leaves enough
+/// characters for [`ASIDE`] and two numbers.
 const ASIDE_STEM_CHARS_MAX: usize = 200;
 
-/// The volume that an operation is to put on this node.
+/// The volume that an operation stages on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeStage {
     pub operation: OperationId,
@@ -32,11 +33,12 @@ pub struct VolumeStage {
     /// switches to this data.
     pub marker: GenerationMarker,
     pub layout: Layout,
-    /// The size of the image, for [`Layout::Btrfs`] on a data root of another kind.
+    /// The size of the btrfs image, for [`Layout::Btrfs`] on a data root that is not on btrfs.
     pub size_bytes: Option<u64>,
     pub labels: Labels,
     pub options: Labels,
-    /// A standby copy and its snapshots. The data starts as the first of them, instead of empty.
+    /// A standby copy and its snapshots. If set, the staged data starts out as the first snapshot
+    /// instead of empty.
     pub copy: Option<(btrfs::Store, Vec<String>)>,
 }
 
@@ -44,9 +46,9 @@ pub struct VolumeStage {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StagedVolume {
     pub operation: OperationId,
-    /// `None` if a crash has cut its creation short.
+    /// The generation marker, or `None` if a crash interrupted the staged volume's creation.
     pub marker: Option<GenerationMarker>,
-    /// It is whole and on the disk, and must not be written any more.
+    /// Whether the data is complete and on disk, and must not be written any more.
     pub is_sealed: bool,
     pub data: PathBuf,
     /// The directory with the staged volume's record, like [`LocalVolume::home`].
@@ -59,7 +61,8 @@ pub struct LocalVolume {
     pub marker: Option<GenerationMarker>,
     pub layout: Layout,
     pub data: PathBuf,
-    /// The directory with its record. The data of an image is not directly in it.
+    /// The directory that contains the volume's record. If the volume uses a btrfs image, its data
+    /// is not directly in this directory.
     pub home: PathBuf,
     /// The data is in the data root, not on a device or with a plugin.
     pub is_on_disk: bool,
@@ -67,7 +70,8 @@ pub struct LocalVolume {
     pub is_readable: bool,
 }
 
-/// Where the staged volume of an operation is, in the form of a volume's name.
+/// Returns the relative path of an operation's staged volume, which is used in place of a volume
+/// name.
 fn place(operation: OperationId) -> String {
     format!("{STAGED}/{operation}")
 }
@@ -83,8 +87,9 @@ impl VolumeDir {
         self.data(name).canonicalize().unwrap_or_else(|_| self.data(name))
     }
 
-    /// Whether only a removal by name may delete the volume. Data with a generation marker that no
-    /// leader has confirmed may be newer than all that the cluster knows.
+    /// Returns whether the volume may be deleted only by an explicit removal, and never by a prune.
+    /// This includes data whose generation marker no leader has confirmed, because it may be newer
+    /// than any data that the cluster knows of.
     pub(crate) fn is_precious(&self, name: &str) -> Result<bool> {
         let has = |mark: Mark| mark.is_on(&self.path(name));
         let is_unknown = GenerationMarker::read(&self.path(name))?
@@ -206,8 +211,8 @@ impl VolumeDir {
         Ok(())
     }
 
-    /// Gives the volume `from` a generation marker, and renames it to `name`. The volumes of both
-    /// names must be closed, and have no runs.
+    /// Gives the volume `from` a generation marker, and renames it to `name`. The volumes with both
+    /// names must be closed, and no container may be running on them.
     pub(crate) fn adopt(
         &self,
         records: &mut Records,
@@ -237,9 +242,9 @@ impl VolumeDir {
         disk::sync_dir(&self.0)
     }
 
-    /// Removes `marker` from all retained volumes. A cluster that was restored from a backup counts
-    /// some epochs a second time, and the old data must never be discarded in place of the new data
-    /// with that generation marker.
+    /// Removes `marker` from all retained volumes. A cluster that was restored from a backup reuses
+    /// some epoch numbers. Old data with the same marker must then never be mistaken for the new
+    /// data and discarded in its place.
     fn free_marker(&self, marker: GenerationMarker) -> Result<()> {
         while let Some(other) = self.find_aside(marker)? {
             GenerationMarker::write(&self.path(&other), None)?;
@@ -247,8 +252,8 @@ impl VolumeDir {
         Ok(())
     }
 
-    /// Renames a volume that is closed and has no runs. Its record keeps the old name, which
-    /// [`Self::load`] ignores.
+    /// Renames a volume that is closed and has no running containers. Its record keeps the old
+    /// name, which [`Self::load`] ignores.
     pub(crate) fn set_aside(
         &self,
         records: &mut Records,
@@ -272,8 +277,8 @@ impl VolumeDir {
         Ok(aside)
     }
 
-    /// Turns a sealed staged volume into a retained volume, and leaves the volume of its name
-    /// alone.
+    /// Turns a sealed staged volume into a retained volume. The active volume with the same name is
+    /// not affected.
     pub(crate) fn set_staged_aside(
         &self,
         records: &mut Records,
@@ -316,8 +321,8 @@ impl VolumeDir {
         }
     }
 
-    /// Puts the operation's sealed staged volume in place. An existing volume of that name is set
-    /// aside; it must be closed, and have no runs.
+    /// Activates the operation's sealed staged volume. An existing volume with that name becomes a
+    /// retained volume. It must be closed, and have no running containers.
     pub(crate) fn activate(&self, records: &mut Records, operation: OperationId) -> Result<()> {
         let (record, marker) = self.sealed(operation)?;
         let from = self.path(&place(operation));
@@ -346,7 +351,7 @@ fn names(dir: &Path) -> Result<Vec<String>> {
 /// The records of all volumes, by name.
 pub(crate) type Records = BTreeMap<String, VolumeRecord>;
 
-/// Blocking work that changes volumes and their records, while nothing else does.
+/// Runs blocking work that changes volumes and their records, with exclusive access to them.
 pub(crate) struct Rearrange(pub(crate) Work);
 message!(Rearrange => Result<()>);
 

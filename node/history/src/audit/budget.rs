@@ -1,8 +1,9 @@
-//! Decides which records are a flood, and counts those.
+//! Rate-limits audit records, and counts the records that exceed the limit.
 //!
-//! Each source has a leaky bucket: a user for each kind of action, a user's refusals, and the
-//! address of an unauthenticated client. What overflows it stays out of the journal that the source
-//! shares with others, which gets a summary now and then.
+//! Each source has a leaky bucket. A source is one user's actions of one kind, one user's refused
+//! requests, or the address of an unauthenticated client. Records that overflow a bucket are not
+//! written to the journal that the source shares with others. That journal gets a periodic summary
+//! instead.
 
 use super::record::{NO_CREDENTIAL, Record};
 use shoal_model::Timestamp;
@@ -11,22 +12,23 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
-/// A larger record counts as several.
+/// The record size that counts as one unit in a bucket. A larger record counts as several.
 const RECORD_BYTES: usize = 512;
-/// How many addresses of unauthenticated clients get a separate bucket. All others share one bucket
-/// for each reason of refusal, and there are few reasons.
+/// The maximum number of unauthenticated client addresses that get their own bucket. All other
+/// addresses share one bucket for each refusal reason, and there are only a few reasons.
 const STRANGERS_MAX: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum BudgetKey {
     Actions(Option<String>, Option<AuditVia>, AuditKind),
     Refusals(Option<String>, Option<AuditVia>),
-    /// An address, and why it was turned away.
+    /// An unauthenticated client's address, and the reason why it was refused.
     Stranger(Option<IpAddr>, Option<String>),
 }
 
 impl BudgetKey {
-    /// How many records its bucket holds, and the time in which it loses one.
+    /// Returns the capacity of this source's bucket in records, and the time it takes to drain one
+    /// record.
     const fn bucket(&self) -> (u32, Duration) {
         match self {
             Self::Actions(..) => (2_000, Duration::from_mins(1)),
@@ -39,11 +41,12 @@ impl BudgetKey {
 #[derive(Default)]
 struct Bucket {
     empty_at: Timestamp,
-    /// What has overflowed since the last summary.
+    /// A summary of the records that have overflowed since the last summary.
     summary: Option<Record>,
 }
 
-/// The buckets of all sources. The store bounds the number of users.
+/// The buckets of all sources. Their number is bounded, because the store limits the number of
+/// users.
 #[derive(Default)]
 pub(super) struct Budget {
     users: BTreeMap<BudgetKey, Bucket>,
@@ -51,14 +54,15 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Whether `record`, which takes `bytes`, goes into its journal. Otherwise it is counted. `now`
-    /// never goes back.
+    /// Returns whether `record`, whose size is `bytes`, may be written to its journal. If not, it
+    /// is counted for a summary. `now` must never decrease.
     pub(super) fn admits(&mut self, record: &Record, bytes: usize, now: Timestamp) -> bool {
         let (buckets, source) = match record.journal() {
             AuditJournal::Strangers => {
                 let own = BudgetKey::Stranger(record.address.map(network), record.reason.clone());
-                // A request without a credential gets no separate bucket. Scanners come from many
-                // addresses, and must not take the buckets of those who try to get in.
+                // A request without a credential does not get its own bucket. Scanners use many
+                // addresses, and must not use up the buckets meant for clients that actually try to
+                // authenticate.
                 let has_space = self.strangers.len() < STRANGERS_MAX
                     && record.reason.as_deref() != Some(NO_CREDENTIAL);
                 let is_own = has_space || self.strangers.contains_key(&own);
@@ -87,8 +91,8 @@ impl Budget {
         is_admitted
     }
 
-    /// Takes the summaries of all that has overflowed, and forgets the sources whose buckets are
-    /// empty.
+    /// Returns and clears the summaries of overflowed records, and removes the sources whose
+    /// buckets are empty.
     pub(super) fn summaries(&mut self, now: Timestamp) -> Vec<Record> {
         let mut summaries = Vec::new();
         for buckets in [&mut self.users, &mut self.strangers] {
@@ -104,7 +108,8 @@ impl Budget {
     }
 }
 
-/// Adds `record` to a summary, which keeps only what is true of all its records.
+/// Merges `record` into a summary. The summary keeps only the field values that all of its records
+/// share.
 fn summary(before: Option<Record>, record: &Record) -> Record {
     let Some(mut summary) = before else { return Record { count: Some(1), ..record.clone() } };
     summary.count = summary.count.map(|count| count + 1);
@@ -128,8 +133,8 @@ fn summary(before: Option<Record>, record: &Record) -> Record {
     summary
 }
 
-/// The address under which an unauthenticated client is counted. An IPv6 address is cut to its /64,
-/// because one machine often has all of that.
+/// Returns the address under which an unauthenticated client is counted. An IPv6 address is
+/// truncated to its /64, because one machine often has a whole /64.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() & (u128::MAX << 64)).into(),

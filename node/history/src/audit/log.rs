@@ -24,13 +24,14 @@ use tokio::time::timeout;
 
 /// The directory of the audit log, below the data root.
 const DIRECTORY: &str = "audit";
-/// Messages that wait for the disk. More are counted as lost.
+/// The maximum number of messages queued for the writer. Further messages are counted as lost.
 const QUEUE_MESSAGES_MAX: usize = 16_384;
-/// How many queued messages may be beginnings of requests. Refusals have a separate limit of the
-/// same size, so a flood of either leaves the rest of the queue to others.
+/// The maximum number of queued messages that record the start of a request. Refusals have a
+/// separate limit of the same size, so a flood of either kind leaves the rest of the queue for
+/// other messages.
 const SPACE_MESSAGES: usize = 1_024;
-/// How long a request waits for space in the writer's queue. A disk that hangs must not keep
-/// anybody from repairing the cluster.
+/// How long a request waits for space in the writer's queue. The wait is limited, because a hanging
+/// disk must not keep anybody from repairing the cluster.
 const SPACE_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long a reader waits for the writer.
 const WRITER_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -52,11 +53,11 @@ struct Inner {
     deliveries: Mutex<BTreeMap<ReceiverId, Delivery>>,
 }
 
-/// A request that has begun.
+/// The id of a request in progress.
 #[derive(Debug, Clone, Copy)]
 pub struct RequestId(u64);
 
-/// How far the records were sent to one receiver.
+/// The delivery progress for one receiver.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
     /// The receiver has all records up to this serial.
@@ -82,14 +83,14 @@ pub struct LogState {
     pub newest: Timestamp,
     /// Records that were lost since the daemon started.
     pub lost: u64,
-    /// Why the disk takes no records.
+    /// Why records can't be written to the disk.
     pub problem: Option<String>,
     pub deliveries: BTreeMap<ReceiverId, Delivery>,
 }
 
 impl AuditLog {
-    /// The log below `data_root`. If there is one, it gets the records of the requests that the
-    /// last daemon has left open.
+    /// Opens the log below `data_root`. If a log exists, records are added for the requests that
+    /// the previous daemon left unfinished.
     pub fn open(data_root: &Path) -> Self {
         let log = Self(Arc::new(Inner {
             shared: Arc::new(Shared { directory: data_root.join(DIRECTORY), ..Shared::default() }),
@@ -116,7 +117,8 @@ impl AuditLog {
         self.0.queue.get().is_some()
     }
 
-    /// Notes that a request begins. It waits while requests come faster than the disk takes them.
+    /// Records the start of a request. This waits while requests arrive faster than the disk can
+    /// write them.
     pub fn begin(&self, record: Record) -> BoxFuture<'_, RequestId> {
         Box::pin(async move {
             let space =
@@ -128,7 +130,7 @@ impl AuditLog {
         })
     }
 
-    /// Notes more about a request that has not ended.
+    /// Adds details to a request that is still in progress.
     pub fn amend(&self, RequestId(number): RequestId, record: Record) {
         self.send(Message::Open { number, record: Box::new(record), _space: None });
     }
@@ -155,8 +157,8 @@ impl AuditLog {
         drop(self.written(true).await);
     }
 
-    /// Answers a query. One that does not continue another also gets the summaries that are not due
-    /// yet.
+    /// Runs a query. For the first page of a query, pending summaries are written first, even if
+    /// they are not due yet.
     ///
     /// # Errors
     /// The disk hangs, or can't be read.
@@ -178,7 +180,7 @@ impl AuditLog {
         self.0.shared.problem.lock().is_some()
     }
 
-    /// How far the records were sent to each receiver. The senders keep this map up to date.
+    /// Returns the delivery progress for each receiver. The senders keep this map up to date.
     pub fn deliveries(&self) -> &Mutex<BTreeMap<ReceiverId, Delivery>> {
         &self.0.deliveries
     }

@@ -1,7 +1,8 @@
 //! A manager's audit log: who has done what. See docs/reference/audit.md.
 //!
-//! There are four journals, each of a bounded size. `budget` keeps a flood in its own journal, and
-//! `open` makes sure that a crash hides no request. Serials order the records of all four.
+//! There are four journals, each with a size limit. `budget` keeps a flood of records from
+//! displacing the records of other sources, and `open` ensures that no request goes unrecorded
+//! after a crash. Serial numbers order the records across all four journals.
 
 mod budget;
 mod log;

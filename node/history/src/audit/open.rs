@@ -1,8 +1,8 @@
-//! The requests that have begun and not ended, in memory and in a file, so that the next daemon can
-//! tell of them.
+//! Tracks the requests in progress, in memory and in a file, so that the next daemon can record
+//! them after a crash.
 //!
-//! Most requests end at once. Noting them here, and not in a journal, lets each of those have a
-//! single record.
+//! Most requests finish immediately. Tracking them here instead of in a journal means that each of
+//! them needs only a single journal record.
 
 use super::record::{Record, line};
 use std::collections::BTreeMap;
@@ -23,12 +23,12 @@ pub(super) struct OpenRequests {
     directory: PathBuf,
     /// The open requests by number, each with the time at which it began.
     requests: BTreeMap<u64, (Instant, Record)>,
-    /// The file and its number of lines. `None` at first, and after a failure.
+    /// The file and its number of lines. It is `None` initially, and after a failure.
     file: Option<(File, usize)>,
 }
 
 impl OpenRequests {
-    /// Also returns the requests that the last daemon has left open.
+    /// Opens the file, and also returns the requests that the previous daemon left unfinished.
     pub(super) fn recover(directory: &Path) -> (Self, Vec<Record>) {
         let bytes = fs::read(directory.join(FILE_NAME)).unwrap_or_default();
         let lines = bytes.split(|byte| *byte == b'\n');
@@ -43,7 +43,7 @@ impl OpenRequests {
         self.requests.is_empty()
     }
 
-    /// Notes a request, or more about one that is open.
+    /// Records a new request, or updates an open one.
     pub(super) fn note(&mut self, number: u64, mut record: Record) -> io::Result<()> {
         let known = self.requests.get(&number);
         let since = known.map_or_else(Instant::now, |(since, _)| *since);
@@ -62,7 +62,8 @@ impl OpenRequests {
         self.append(&line(&(number, None::<Record>)))
     }
 
-    /// The requests that began before `limit`, and of which no journal has told yet.
+    /// Returns the requests that began before `limit`, and whose start has not been written to a
+    /// journal yet.
     pub(super) fn untold(&self, limit: Instant) -> Vec<(u64, Record)> {
         let all = self.requests.iter();
         let untold = all.filter(|(_, (since, record))| *since <= limit && record.begun.is_none());
@@ -84,7 +85,7 @@ impl OpenRequests {
         }
     }
 
-    /// Leaves only the open requests in the file.
+    /// Rewrites the file so that it contains only the open requests.
     pub(super) fn rewrite(&mut self) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
         let lines = self.requests.iter().flat_map(|(number, (_, record))| line(&(number, record)));

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 /// The most records of a [`Page`].
 pub const PAGE_RECORDS_MAX: usize = 500;
-/// The most records that are looked at for one page, so that a rare filter does not take long
-/// between two answers.
+/// The maximum number of records scanned for one page, so that a filter that rarely matches does
+/// not cause a long wait between two responses.
 const PAGE_LINES_MAX: usize = 10_000;
 
 /// Which records are wanted. [`shoal_wire::v1::audit::AuditQuery`] explains the filters.
@@ -33,11 +33,12 @@ pub struct Query {
     pub is_backwards: bool,
 }
 
-/// A part of the answer to a [`Query`].
+/// One page of the result of a [`Query`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
     pub records: Vec<Record>,
-    /// Set if more may follow: the next query's `after`, or its `before` if it goes backwards.
+    /// Set if more records may follow. It is the value for the next query's `after`, or for its
+    /// `before` when reading backwards.
     pub next: Option<Timestamp>,
     /// The serial of the node's newest record.
     pub newest: Timestamp,
@@ -47,11 +48,12 @@ impl Query {
     /// Whether the filters let `record` pass.
     pub fn matches(&self, record: &Record) -> bool {
         let object = record.object.as_deref().unwrap_or_default();
-        // The subject counts only in records with a user, because an unauthenticated client's
-        // subject may be any text, even a user's name.
+        // The subject is matched only in records that have a user, because an unauthenticated
+        // client's subject may be any text, even a user's name.
         let subject = record.subject.as_ref().filter(|_| record.user.is_some());
         let is_user = |name: &String| record.user.as_ref() == Some(name) || subject == Some(name);
-        // An object that was not found has no stack, but its name tells which one was meant.
+        // A record about an object that was not found has no stack, so the stack is inferred from
+        // the object's name.
         let is_in = |stack: &String| {
             record.stack.as_ref().map_or_else(|| is_named_after(object, stack), |own| own == stack)
         };
@@ -77,8 +79,8 @@ impl Query {
     }
 }
 
-/// One page. Records after `newest` are left out, because another journal may still get an earlier
-/// one.
+/// Reads one page. Records after `newest` are omitted, because an earlier record may still be
+/// written to another journal.
 pub(super) fn page(directory: &Path, query: &Query, newest: Timestamp) -> io::Result<Page> {
     let mut page = Page { newest, ..Page::default() };
     let serials = query.serials(newest);

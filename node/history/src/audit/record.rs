@@ -1,4 +1,4 @@
-//! An audit record as it is kept, and the journals that keep it.
+//! The stored form of an audit record, and the journals that store it.
 
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
@@ -23,8 +23,9 @@ pub(super) const JOURNALS: [(AuditJournal, u64); 4] = [
 /// a field that is added needs a default.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Grows with each record of a node, and is never before `time`. It is first, so that a reader
-    /// need not parse the rest.
+    /// The serial number. It increases with each record on a node, and is never earlier than
+    /// `time`. It is the first field, so that a reader can get it without parsing the rest of the
+    /// line.
     pub serial: Timestamp,
     pub time: Timestamp,
     pub kind: AuditKind,
@@ -45,7 +46,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// The record with all of its texts short and printable.
+    /// Returns the record with all of its strings truncated and made printable.
     #[must_use]
     pub fn bounded(mut self) -> Self {
         let Self { action, user, subject, credential, role, object, stack, reason, .. } = &mut self;
@@ -56,7 +57,8 @@ impl Record {
         self
     }
 
-    /// The record as users and receivers get it, given the id and the name of the node that has it.
+    /// Converts the record to the form that users and receivers get. `node_id` and `node_name`
+    /// identify the node that stores it.
     pub fn published(self, node_id: &str, node_name: &str) -> AuditRecord {
         let id = |serial: Timestamp| format!("{node_id}-{}", serial.0);
         AuditRecord {
@@ -80,7 +82,7 @@ impl Record {
         }
     }
 
-    /// The journal that has the record if it is within its budget.
+    /// Returns the journal that the record is written to if it is within its rate limit.
     pub(super) fn journal(&self) -> AuditJournal {
         match (&self.user, self.outcome) {
             (None, _) if self.kind != AuditKind::Log => AuditJournal::Strangers,

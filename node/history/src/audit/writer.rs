@@ -16,24 +16,25 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
-/// How often the files are synced. A request that is older than this gets a record of its
-/// beginning.
+/// How often the files are synced. A request that has been open for longer than this gets a
+/// separate record for its start.
 const PERIOD: Duration = Duration::from_secs(1);
 const SUMMARY_PERIOD: Duration = Duration::from_mins(5);
-/// Records of actions that wait in memory while the disk takes none.
+/// The maximum number of action records that are buffered in memory while the disk can't be
+/// written.
 const BACKLOG_RECORDS_MAX: usize = 4_096;
 
-/// What the thread is asked to do. A permit is its sender's slot in the queue.
+/// A message to the writer thread. A permit in a message represents its sender's slot in the queue.
 pub(super) enum Message {
     /// A request has begun, or more is known about it.
     Open { number: u64, record: Box<Record>, _space: Option<OwnedSemaphorePermit> },
     /// A record, which ends the request with `number`.
     Write { number: Option<u64>, record: Box<Record>, _space: Option<OwnedSemaphorePermit> },
-    /// Answered once all that came before it is written.
+    /// A flush request, which is acknowledged once all earlier messages have been written.
     Flush { with_summaries: bool, done: oneshot::Sender<()> },
 }
 
-/// What the thread shares with those who write and read.
+/// The state that the writer thread shares with the log's producers and readers.
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     pub(super) directory: PathBuf,
@@ -41,7 +42,8 @@ pub(super) struct Shared {
     pub(super) newest: watch::Sender<Timestamp>,
     /// Records that were lost since the daemon started.
     pub(super) lost: AtomicU64,
-    /// Refusals that found the queue full, and of which no record has told yet.
+    /// The number of refusals that were dropped because the queue was full, and that no record has
+    /// reported yet.
     pub(super) skipped: AtomicU64,
     /// Why the last write has failed.
     pub(super) problem: Mutex<Option<String>>,
@@ -56,7 +58,7 @@ pub(super) struct Writer {
     started: Instant,
     summarized: Instant,
     serial: Timestamp,
-    /// How many of the lost records a record has told of.
+    /// How many of the lost records have already been reported in a record.
     told_lost: u64,
     is_dirty: bool,
 }
@@ -84,7 +86,7 @@ impl Writer {
         let journals = JOURNALS.map(|(journal, bytes_max)| {
             Lane::new(shared.directory.join(journal.as_str()), bytes_max).durable()
         });
-        // Serials go on growing even if the clock was set back.
+        // Serial numbers keep increasing even if the clock was set back.
         let serial = journals.iter().filter_map(Lane::last_serial).max().unwrap_or_default();
         shared.newest.send_replace(serial);
         let (open, unfinished) = OpenRequests::recover(&shared.directory);
@@ -191,7 +193,8 @@ impl Writer {
         }
     }
 
-    /// Writes a record as far as its budget allows.
+    /// Writes a record to its journal if it is within its rate limit. An action over the limit goes
+    /// to the `Excess` journal instead.
     fn write(&mut self, record: Record) {
         let now = self.uptime();
         if self.budget.admits(&record, line(&record).len(), now) {
@@ -225,7 +228,7 @@ impl Writer {
         }
     }
 
-    /// Returns whether the disk has taken the record.
+    /// Appends a record to a journal. Returns whether the write succeeded.
     fn append(&mut self, journal: AuditJournal, record: &mut Record) -> bool {
         let now = Timestamp::from(SystemTime::now()).max(record.time);
         self.serial = now.max(self.serial.plus(Duration::from_nanos(1)));

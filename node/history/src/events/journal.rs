@@ -1,4 +1,4 @@
-//! The thread that writes the journal, and the way to read and follow it.
+//! The journal's writer thread, and the API to read and follow the journal.
 
 use super::query::{Frame, Query};
 use super::quota::{DAY_BYTES_MAX, Quota};
@@ -19,13 +19,14 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot};
 
 /// The names and size limits of the two file series: one for events within their quota, and one for
-/// all others. The first holds one day, plus the file that is being dropped and the unused ends of
-/// files.
+/// all others. The first limit covers one day of events, plus a margin for the file that is being
+/// deleted and for unused space at the ends of files.
 const LANES: [(&str, u64); 2] =
     [("events", DAY_BYTES_MAX + 4 * SEGMENT_BYTES_MAX), ("noisy-events", 16 << 20)];
-/// Events that wait for the disk. More are counted as lost.
+/// Maximum number of events queued for writing. Further events are counted as lost.
 const QUEUE_RECORDS_MAX: usize = 4_096;
-/// New records that a follower may lag behind. After that it reads them from the files.
+/// Maximum number of records that a follower may lag behind. A follower that lags further reads the
+/// records from the files.
 const FOLLOWER_RECORDS_MAX: usize = 256;
 /// How long a reader waits for the writer.
 const WRITER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -33,15 +34,15 @@ const WRITER_WAIT_MAX: Duration = Duration::from_secs(2);
 /// written.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(600);
 
-/// The answer to a [`Query`]. An error is its last item.
+/// The response to a [`Query`]. The stream ends after an error.
 pub type Frames = BoxStream<'static, Result<Frame, RpcError>>;
 
-/// The newest serial, and the records after it.
+/// The newest serial number, and a receiver for all later records.
 type Subscription = (Timestamp, broadcast::Receiver<Arc<Record>>);
 
 enum Message {
     Write(Box<Record>),
-    /// Answered once all that came before it is written.
+    /// The writer replies once all previously queued events are written.
     Subscribe(oneshot::Sender<Subscription>),
 }
 
@@ -56,7 +57,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Starts the writer, which makes its files below `data_root` when it needs them.
+    /// Starts the writer thread, which creates its files below `data_root` on demand.
     ///
     /// # Errors
     /// The thread can't be started.
@@ -118,8 +119,8 @@ impl Journal {
             });
             let serial = |it: &Result<Record, _>| it.as_ref().map_or(Timestamp(0), |it| it.serial);
             let past = by_time(lanes.into(), serial);
-            // Records that were written after the subscription began arrive through it, so they are
-            // left out here.
+            // Records written after the subscription began are delivered by the subscription, so
+            // they are left out here.
             let past = past.try_filter(move |record| future::ready(record.serial <= newest));
             let new = stream::unfold(query.follow.then_some(followed), |followed| async {
                 let mut followed = followed?;
@@ -176,18 +177,20 @@ impl Journal {
     }
 }
 
-/// The records of one file that `query` asks for. A file that was dropped meanwhile has none.
+/// Returns the records of one file that match `query`. Returns none if the file was deleted in the
+/// meantime.
 fn read_segment(segment: &Path, query: &Query) -> io::Result<Vec<Record>> {
     let written = segment.metadata().and_then(|file| file.modified()).map(Timestamp::from);
     if written.is_ok_and(|written| Some(written.plus(CLOCK_SKEW_MAX)) < query.since) {
         return Ok(Vec::new());
     }
-    // Only lines that contain the wanted name are parsed, because searching is much cheaper. That
-    // misses none, since JSON escapes nothing in the name of a service or a stack.
+    // Only lines that contain the requested name are parsed, because a substring search is much
+    // cheaper than parsing. The search misses no record, since JSON escapes no character of a
+    // service or stack name.
     let name = query.service.as_deref().or(query.stack.as_deref()).unwrap_or_default();
     lane::read(segment, |serial, line| {
-        // `after` is compared with each line and not with the file's time, because serials are
-        // ahead of a clock that was set back.
+        // `after` is compared with each line's serial and not with the file's time, because serials
+        // are ahead of the system clock after the clock was set back.
         if Some(serial) <= query.after || !line.contains(name) {
             return None;
         }
@@ -208,7 +211,8 @@ struct Writer {
 
 impl Writer {
     fn run(mut self, mut messages: mpsc::Receiver<Message>) {
-        // Serials go on growing even if the clock was set back.
+        // Resume from the last serial on disk, so that serials keep increasing even if the clock
+        // was set back.
         self.serial = self.lanes.iter().filter_map(Lane::last_serial).max().unwrap_or_default();
         while let Some(message) = messages.blocking_recv() {
             match message {
@@ -248,7 +252,7 @@ impl Writer {
         drop(self.followers.send(Arc::new(record)));
     }
 
-    /// Once the files can be written again, they say how many events they lack.
+    /// Once writing works again, records an `events_lost` event with the number of lost events.
     fn note_gap(&mut self) {
         if !self.is_failing && self.lost.load(Ordering::Relaxed) > 0 {
             let count = self.lost.swap(0, Ordering::Relaxed).to_string();

@@ -1,7 +1,7 @@
 //! The node's journal of events. See docs/reference/history.md.
 //!
-//! It never holds a program's arguments, an environment or an error's text, because those may quote
-//! a password.
+//! The journal never contains program arguments, environment variables or error messages, because
+//! those may include a password.
 
 mod journal;
 mod node_events;

@@ -26,7 +26,7 @@ pub struct NodeEvents {
 }
 
 impl NodeEvents {
-    /// Starts the journal. It gets the events that the engine has had so far, and all later ones.
+    /// Starts the journal, and writes the engine's past events and all later ones to it.
     ///
     /// # Errors
     /// The journal's thread can't be started.
@@ -49,7 +49,7 @@ impl NodeEvents {
         &self.journal
     }
 
-    /// Shows an event of the cluster to the listeners, if Docker has such an event. It is not
+    /// Sends a cluster event to the listeners, if Docker has an equivalent event. The event is not
     /// written to the journal.
     pub fn announce(&self, event: &Event) {
         if let Some(event) = as_dockers(event.clone()) {
@@ -62,8 +62,8 @@ impl NodeEvents {
         self.recent.lock().listeners()
     }
 
-    /// Docker's events that pass the filter: the past ones if it names a time, and then the new
-    /// ones.
+    /// Streams the Docker events that match the filter: first past events, if the filter specifies
+    /// a time, and then new events.
     ///
     /// # Errors
     /// The filter has an unknown key.
@@ -76,8 +76,9 @@ impl NodeEvents {
         })
     }
 
-    /// As [`Self::listen`], for a caller who sees only some stacks. Only the journal knows the
-    /// stack of an event, so they all come from there. The caller applies the filter's keys.
+    /// Like [`Self::listen`], for a client that can see only some stacks. All events are read from
+    /// the journal, because only the journal records an event's stack. The caller must apply the
+    /// filter's keys.
     ///
     /// # Errors
     /// The journal does not answer.
@@ -110,8 +111,8 @@ impl NodeEvents {
         })
     }
 
-    /// The events that are no longer in memory. Docker has none of them at all, so a journal that
-    /// can't be read does not fail the request.
+    /// Reads the events that are no longer in memory from the journal. Docker doesn't keep such old
+    /// events at all, so an unreadable journal does not fail the request.
     async fn older_than(&self, horizon: Timestamp, filter: EventFilter) -> Events {
         let EventFilter { since, until, filters } = filter;
         if since.is_none_or(|since| since >= horizon) {
@@ -131,7 +132,8 @@ impl NodeEvents {
     }
 }
 
-/// The event with the attributes that Docker's API shows. `None` for what only the journal records.
+/// Returns the event with the attributes that Docker's API shows, or `None` for an event that only
+/// the journal records.
 fn as_dockers(mut event: Event) -> Option<Event> {
     if event.scope == Scope::Swarm {
         event.attributes.remove(STACK_LABEL);

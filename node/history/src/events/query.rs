@@ -1,5 +1,5 @@
-//! What a node is asked, and what it answers. Both travel as JSON, so a field that is added needs a
-//! default.
+//! The journal query that is sent to a node, and the node's response. Both are sent as JSON, so a
+//! new field needs a default.
 
 use super::record::Record;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use shoal_model::monitoring::event::{Event, EventType, NODE_ID_LABEL, SERVICE_NA
 use shoal_model::{NodeId, Timestamp};
 use std::collections::BTreeMap;
 
-/// Bytes of one frame's JSON. The largest record has less than half.
+/// Maximum size of one frame's JSON. The largest record is less than half this size.
 const FRAME_BYTES_MAX: usize = 24 << 10;
 
 /// Which records are wanted.
@@ -22,15 +22,15 @@ pub struct Query {
     pub after: Option<Timestamp>,
     /// Limits the past records to the newest ones: at least this many, and at most twice as many.
     pub tail: Option<usize>,
-    /// Go on with new records. The answer ends if its reader falls behind, who then asks again with
-    /// `after`.
+    /// Keep streaming new records. The stream ends if the reader falls behind; the reader then
+    /// repeats the query with `after`.
     pub follow: bool,
     /// Docker's filters.
     pub filters: BTreeMap<String, Vec<String>>,
     /// A service's name.
     pub service: Option<String>,
     pub stack: Option<String>,
-    /// Of the scope `swarm`, only events about this node.
+    /// Limits events with the scope `swarm` to those about this node.
     pub node_id: Option<NodeId>,
     /// Leave out the scope `local`.
     pub swarm_only: bool,
@@ -42,7 +42,7 @@ pub struct Query {
     pub important: bool,
 }
 
-/// One part of a node's answer.
+/// One frame of a node's response stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Frame {
@@ -73,8 +73,8 @@ impl Query {
     }
 }
 
-/// Whether somebody who asks what happened last night wants to read of it. All else is routine, or
-/// follows from such an event.
+/// Whether the event matters to someone who investigates what happened, for example last night. All
+/// other events are routine, or are consequences of an important event.
 fn is_important(event: &Event) -> bool {
     let action = event.action.as_str();
     match event.kind {
@@ -112,8 +112,9 @@ pub fn node_of(event: &Event) -> Option<NodeId> {
 }
 
 impl Frame {
-    /// Parses what another node has sent, and bounds it as this node's own records are. `None` for
-    /// a frame that is too large or malformed, or that only a newer version knows.
+    /// Parses a frame from another node, and applies the same size limits as to this node's own
+    /// records. Returns `None` if the frame is too large or malformed, or if only a newer version
+    /// can read it.
     pub fn parse(text: &str) -> Option<Self> {
         if text.len() > FRAME_BYTES_MAX {
             return None;

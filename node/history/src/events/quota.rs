@@ -1,8 +1,8 @@
 //! Decides which events are noise, that is, which ones keep repeating. Noise is kept in files of
 //! its own, so it never pushes other events out.
 //!
-//! Each source of events has a leaky bucket, and so has the node as a whole. All events that are
-//! admitted within a day fit into [`DAY_BYTES_MAX`].
+//! There is one leaky bucket for each event source, and one for the node as a whole. All events
+//! that are admitted within a day fit into [`DAY_BYTES_MAX`].
 
 use shoal_model::Timestamp;
 use shoal_model::monitoring::event::{Event, SERVICE_NAME_LABEL};
@@ -32,8 +32,8 @@ pub(super) struct Quota {
 }
 
 impl Quota {
-    /// Whether `event`, which takes `bytes`, belongs to the history that lasts. `now` never goes
-    /// back.
+    /// Whether `event`, of size `bytes`, is within the quota and so belongs in the long-lived
+    /// history. `now` must never decrease.
     pub(super) fn admits(&mut self, event: &Event, bytes: usize, now: Timestamp) -> bool {
         let key = self.hasher.hash_one(source(event));
         let source = self.sources.get(&key).map_or(now, |empty_at| now.max(*empty_at));
@@ -48,7 +48,7 @@ impl Quota {
             self.node = node;
         }
         if self.sources.len() >= SOURCES_MAX {
-            // The table is full, so the half of the sources with the emptiest buckets is forgotten.
+            // The table is full, so evict half of the sources: those with the emptiest buckets.
             let mut levels: Vec<_> = self.sources.values().copied().collect();
             let median = *levels.select_nth_unstable(SOURCES_MAX / 2).1;
             self.sources.retain(|_, empty_at| *empty_at > median);

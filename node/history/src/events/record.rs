@@ -1,4 +1,4 @@
-//! An event as it is kept: without secrets, and of a bounded size.
+//! An event as it is stored: without secrets, and with a bounded size.
 
 use serde::{Deserialize, Serialize};
 use shoal_model::Timestamp;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 const TEXT_CHARS_MAX: usize = 256;
 const ATTRIBUTES_BYTES_MAX: usize = 2 << 10;
-/// What JSON adds to each attribute. It also bounds their number.
+/// The JSON overhead of each attribute. Counting it also limits the number of attributes.
 const ATTRIBUTE_OVERHEAD_BYTES: usize = 6;
 /// The attributes that labels must not crowd out.
 const FIRST_ATTRIBUTES: [&str; 6] = ["name", "image", "exitCode", "signal", "execID", "port"];
@@ -21,17 +21,18 @@ const SECRET_WORDS: [&str; 6] =
 /// needs a default.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// When the journal got it. It grows with each record, so a reader can resume after it.
+    /// When the journal received the event. The value increases with each record, so a reader can
+    /// use it as a cursor to resume from.
     pub serial: Timestamp,
-    /// The index of the Raft entry that has caused it, and its number in that entry. All managers
-    /// agree on these.
+    /// The index of the Raft entry that caused the event, and the event's position within that
+    /// entry. Both are the same on all managers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub entry: Option<(u64, usize)>,
     pub event: Event,
 }
 
 impl Record {
-    /// Takes from `event` what may be kept. Doing so twice changes nothing more.
+    /// Builds a record from the parts of `event` that may be stored. This filtering is idempotent.
     pub fn new(event: &Event, entry: Option<(u64, usize)>) -> Self {
         let (action, command) = action(&event.full_action());
         let event = Event {
@@ -52,8 +53,8 @@ fn text(text: &str) -> String {
     printable(text, TEXT_CHARS_MAX).trim().to_owned()
 }
 
-/// Splits an action as Docker writes it, and as nodes of 0.1.0 send it. Of a command line only the
-/// program stays.
+/// Splits an action in Docker's format, which nodes of version 0.1.0 also send. A command line is
+/// reduced to its program.
 fn action(full_action: &str) -> (String, Option<Quote>) {
     let Some((head, rest)) = full_action.split_once(':') else { return (text(full_action), None) };
     let is_plain = |word: &&str| {
@@ -76,8 +77,8 @@ fn attributes(event: &Event) -> BTreeMap<String, String> {
         let key = text(key);
         let value = text(value);
         let lowercase = key.to_ascii_lowercase();
-        // The event of a reload lists the daemon's settings, which are not kept. Nor is an
-        // attribute `author`: the record has a field for the author, which no label can forge.
+        // A reload event lists the daemon's settings, which are not stored. An `author` attribute
+        // is not stored either: the record has its own author field, which no label can forge.
         let is_hidden = (event.kind == EventType::Daemon && key != "name" && key != "count")
             || key == "author"
             || SECRET_WORDS.iter().any(|word| lowercase.contains(word));

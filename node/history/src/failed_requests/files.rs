@@ -1,7 +1,7 @@
 //! The records on disk. All calls block.
 //!
 //! Each route has a file `DAY-HASH.jsonl` for each day, with one record and its checksum on each
-//! line. A file that grows too large is thinned, which touches no other route and no other day.
+//! line. A file that grows too large is downsampled, which affects no other route and no other day.
 
 use crate::day::BLOCK_BYTES;
 use crate::lane::{checked, with_checksum};
@@ -17,9 +17,11 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 const DAY_S: i64 = 24 * 3_600;
-/// A larger file loses half of its records. It has about 3,000 by then.
+/// A file that exceeds this size loses half of its records. This size corresponds to about 3,000
+/// records.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// The most records that one file gets at a time, so that a flood does not keep the disk busy.
+/// Maximum number of records appended to one file at a time, so that a flood of failures does not
+/// keep the disk busy.
 const APPENDED_RECORDS_MAX: usize = 100;
 /// The most records that wait for the disk, or that a query holds in memory.
 const HELD_RECORDS_MAX: usize = 4_096;
@@ -33,7 +35,7 @@ pub(super) struct Files {
     /// The records that could not be written yet. They are kept, because requests are likely to
     /// fail just when the disk is full.
     unwritten: Vec<FailedRequest>,
-    /// How much may be appended before the files are measured again.
+    /// How many bytes may be appended before the size of the files is measured again.
     space_bytes: u64,
     pruned_day: Option<i64>,
     hiding: HidingRoutes,
@@ -62,8 +64,9 @@ impl Files {
         &self.hiding
     }
 
-    /// Erases the paths that these routes have on disk, and has [`Self::add`] leave out new ones.
-    /// A file that can't be rewritten, as on a full disk, is removed.
+    /// Erases the request paths from the stored records of these routes, and makes [`Self::add`]
+    /// omit them from new records. A file that can't be rewritten, for example on a full disk, is
+    /// removed.
     pub(super) fn hide_paths(&mut self, hiding: HidingRoutes) {
         let new = hiding.difference(&self.hiding).map(|(id, route)| route_hash(*id, route));
         let new: BTreeSet<u32> = new.collect();
@@ -83,7 +86,8 @@ impl Files {
         !self.unwritten.is_empty() || self.pruned_day != Some(day_of(now))
     }
 
-    /// The records come from a process that faces the internet, and so are bounded here.
+    /// Adds records. Size limits are enforced here, because the records come from an
+    /// internet-facing process.
     pub(super) fn add(&mut self, taken: Vec<FailedRequest>, now: Timestamp) {
         let mut is_failing = !self.unwritten.is_empty();
         let mut records = std::mem::take(&mut self.unwritten);
@@ -222,7 +226,7 @@ fn halve(path: &Path) -> io::Result<u64> {
 }
 
 fn lines(records: &[FailedRequest]) -> io::Result<Vec<u8>> {
-    // This ends a line that a crash has torn.
+    // This newline terminates a partial line left by a crash.
     let mut lines = vec![b'\n'];
     for record in records {
         lines.extend(with_checksum((serde_json::to_string(record)? + "\n").as_bytes()));

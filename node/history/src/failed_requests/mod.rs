@@ -1,6 +1,6 @@
 //! A week of the requests that have failed at this node's proxy. See docs/reference/proxy.md.
 //!
-//! The proxy never waits for any of this. It holds its records until they are taken.
+//! The proxy never waits for this module. It buffers its records until they are collected.
 
 mod files;
 
@@ -20,12 +20,12 @@ use tokio::sync::Mutex;
 /// Bytes of all files.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// Takes the records that the proxy has made since the last call, and says which routes hide
-/// their paths now.
+/// Collects the records that the proxy has produced since the last call, and reports which routes
+/// currently hide their paths.
 pub type TakeFailures =
     Arc<dyn Fn() -> BoxFuture<'static, (Vec<FailedRequest>, HidingRoutes)> + Send + Sync>;
 
-/// Keeps the records, and answers queries about them. Clones share both.
+/// Stores the records and serves queries about them. Clones share the same state.
 #[derive(Clone)]
 pub struct FailureRecorder {
     source: TakeFailures,
@@ -33,7 +33,8 @@ pub struct FailureRecorder {
 }
 
 impl FailureRecorder {
-    /// A recorder that takes records only for a query, until [`Self::run`] is called.
+    /// Creates a recorder. Until [`Self::run`] is called, it collects records from the proxy only
+    /// when it is queried.
     pub fn new(data_root: &Path, source: TakeFailures) -> Self {
         let dir = data_root.join(crate::DIRECTORY).join("failed-requests");
         Self { source, files: Arc::new(Mutex::new(Files::new(dir, BYTES_MAX))) }
@@ -49,10 +50,12 @@ impl FailureRecorder {
         })
     }
 
-    /// The answer includes what has failed just now. `None` if the daemon is stopping.
+    /// Returns the matching records, including requests that have only just failed. Returns `None`
+    /// if the daemon is stopping.
     pub fn query(&self, query: ReadFailedRequests) -> BoxFuture<'_, Option<Vec<FailedRequest>>> {
         Box::pin(async move {
-            // It is spawned, so that no record is lost if the proxy is late or the caller gives up.
+            // Collection runs as a separate task, so that no record is lost if the proxy responds
+            // late or the caller cancels.
             let collecting = shoal_spawn::spawn(self.clone().collect());
             let _collected = tokio::time::timeout(PROXY_TIMEOUT, collecting).await;
             let files = Arc::clone(&self.files).lock_owned().await;
@@ -72,7 +75,7 @@ impl FailureRecorder {
                 files.hide_paths(hiding);
                 files.add(taken, now);
             };
-            // It fails only while the daemon is stopping.
+            // The blocking task fails only while the daemon is stopping.
             drop(shoal_spawn::spawn_blocking(write).await);
         }
     }

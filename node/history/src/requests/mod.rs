@@ -1,4 +1,4 @@
-//! A day of the requests that this node's proxy has had, by route and version. See
+//! One day of request counts from this node's proxy, by route and version. See
 //! docs/reference/usage.md.
 
 mod series;
@@ -16,14 +16,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Bytes of all files. That holds a day of about 200 routes that are never quiet; with more, the
-/// oldest hours go early.
+/// Total size limit of the files. It fits one day of about 200 constantly busy routes. With more
+/// routes, the oldest hours are deleted early.
 const REQUESTS_BYTES_MAX: u64 = 64 << 20;
-/// The most routes and versions of one sample. The proxy faces the internet, so its answer is
-/// bounded here.
+/// Maximum number of routes and versions in one sample. The proxy faces the internet, so its
+/// response is limited here.
 const ROWS_PER_SAMPLE_MAX: usize = 4_096;
 
-/// The requests that the proxy has had since it was last asked.
+/// The requests that the proxy has counted since it was last polled.
 pub type Taken = Vec<(RequestSubject, RequestCounts)>;
 
 /// The requests that ended in the period before `at_s`. Its last two fields are [`Rows`].
@@ -34,7 +34,7 @@ pub(crate) struct RequestFrame {
     counts: Vec<(usize, RequestCounts)>,
 }
 
-/// Keeps the requests, and answers queries about them. Clones share both.
+/// Stores the request counts and serves queries about them. Clones share the same state.
 #[derive(Clone)]
 pub struct RequestRecorder {
     dir: PathBuf,
@@ -42,7 +42,7 @@ pub struct RequestRecorder {
 }
 
 impl RequestRecorder {
-    /// A recorder that keeps nothing new until [`Self::run`] is called.
+    /// Creates a recorder, which records nothing new until [`Self::run`] is called.
     pub fn new(data_root: &Path) -> Self {
         let dir = data_root.join(crate::DIRECTORY).join("requests");
         Self { dir, reads: Arc::new(Semaphore::new(READS_AT_ONCE_MAX)) }
@@ -77,7 +77,7 @@ impl RequestRecorder {
         })
     }
 
-    /// This node's share of an answer, for [`merge`]. `None` if the daemon is stopping.
+    /// Returns this node's partial result, for [`merge`]. Returns `None` if the daemon is stopping.
     pub fn query(&self, query: Query) -> BoxFuture<'_, Option<Share>> {
         Box::pin(async move {
             let turn = Arc::clone(&self.reads).acquire_owned().await;

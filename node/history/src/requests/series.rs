@@ -1,5 +1,5 @@
-//! From the samples of requests to a node's share of an answer, and from the shares of all nodes to
-//! one answer. Pure.
+//! Aggregates request samples into a node's partial result, and merges the partial results of all
+//! nodes into one response. Does no I/O.
 
 use crate::usage::Span;
 use serde::{Deserialize, Serialize};
@@ -11,16 +11,16 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The most routes and versions of one answer. With all their steps, they fit into a worker's
-/// frame.
+/// Maximum number of routes and versions in one response. That many series, with all their time
+/// steps, fit into one frame from a worker.
 const SERIES_MAX: usize = 100;
-/// Characters of the name of a route or a service that are kept.
+/// Route and service names are truncated to this many characters.
 const NAME_CHARS_MAX: usize = 255;
 /// How long a client must have waited for its abandoned request to count as unanswered. One that
 /// leaves sooner has probably just gone to another page. This is one of [`DURATION_BOUNDS_MS`].
 const PATIENCE_MS: u64 = 2_500;
 
-/// What a node is asked for.
+/// The query that is sent to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     /// `HOST` for all routes of a host, or `HOST/PATH` for those at and below that path.
@@ -32,14 +32,14 @@ pub struct Query {
     pub visible: Option<BTreeSet<String>>,
 }
 
-/// The requests of each step that has any.
+/// The request counts of each time step that had any requests.
 type Steps = BTreeMap<usize, RequestCounts>;
 
-/// One node's part of an answer. It is only that node's claim.
+/// One node's partial result. It is self-reported, and so not trusted.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Share {
     series: Vec<(Arc<RequestSubject>, Steps)>,
-    /// The quietest series were left out.
+    /// Whether the series with the fewest requests were left out.
     is_truncated: bool,
 }
 
@@ -58,8 +58,8 @@ impl Query {
     }
 }
 
-/// Adds requests up. Its memory follows the requests that came, not the number of names times the
-/// number of steps.
+/// Sums request counts. Memory use grows with the requests that were recorded, not with the number
+/// of names times the number of steps.
 #[derive(Default)]
 pub(super) struct Fold(BTreeMap<Arc<RequestSubject>, Steps>);
 
@@ -84,7 +84,7 @@ impl Fold {
     }
 }
 
-/// The subject with names that are bounded, and safe to show.
+/// Returns the subject with its names truncated and made safe to display.
 pub(super) fn checked_subject(subject: &RequestSubject) -> RequestSubject {
     RequestSubject {
         route: printable(&subject.route, NAME_CHARS_MAX),
@@ -93,8 +93,8 @@ pub(super) fn checked_subject(subject: &RequestSubject) -> RequestSubject {
     }
 }
 
-/// Adds up the shares of nodes. Whatever they hold, the result has columns of the right length, a
-/// bounded number of series, and printable names.
+/// Sums the partial results of the nodes. Whatever they contain, the result has columns of the
+/// right length, a bounded number of series, and printable names.
 pub fn merge(query: &Query, shares: Vec<Share>) -> RouteTraffic {
     let points = query.span.points();
     let was_truncated = shares.iter().any(|share| share.is_truncated);
@@ -137,8 +137,8 @@ fn buckets(counts: &RequestCounts) -> Vec<DurationBucket> {
     filled.map(|(requests, end)| DurationBucket { max_ms: end.min(longest_ms), requests }).collect()
 }
 
-/// The most requests that can have been both abandoned and slow. The counts don't say which were
-/// both.
+/// Returns an upper bound on the number of requests that were both abandoned and slow. The counts
+/// don't record the exact overlap.
 fn unanswered(counts: &RequestCounts) -> u64 {
     let quick = DURATION_BOUNDS_MS.partition_point(|bound| *bound <= PATIENCE_MS);
     counts.durations.into_iter().skip(quick).fold(0, u64::saturating_add).min(counts.abandoned)

@@ -7,8 +7,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Bytes of all files. That holds a day of about 300 containers; with more, the oldest hours go
-/// early.
+/// Total size limit of the files. It fits one day of about 300 containers. With more containers,
+/// the oldest hours are deleted early.
 const USAGE_BYTES_MAX: u64 = 64 << 20;
 
 /// One sample. Its last two fields are [`Rows`].
@@ -41,8 +41,8 @@ impl Writer {
     }
 }
 
-/// Visits the samples of the files that may have some between the two times. What can't be read is
-/// left out.
+/// Visits the samples in every file that may contain samples between the two times. Unreadable data
+/// is skipped.
 pub(super) fn read(dir: &Path, from_s: u64, to_s: u64, visit: &mut dyn FnMut(&Sample)) {
     day::read(dir, (from_s, to_s), |frame: Frame, known: &mut Vec<Arc<Subject>>| {
         let Frame { at_s, period_s, machine, new_subjects, containers } = frame;

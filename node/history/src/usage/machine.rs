@@ -44,7 +44,7 @@ fn is_card(name: &str) -> bool {
 /// counts as neither.
 ///
 /// # Errors
-/// When the file system does not answer.
+/// The file system's statistics can't be read.
 pub fn disk_space(path: &Path) -> io::Result<[u64; 2]> {
     let disk = nix::sys::statvfs::statvfs(path)?;
     let blocks = [disk.blocks().saturating_sub(disk.blocks_free()), disk.blocks_available()];

@@ -25,11 +25,11 @@ use tokio::sync::{Semaphore, watch};
 
 /// The longest time between two samples.
 pub const PERIOD_MAX: Duration = Duration::from_secs(60);
-/// Queries that read the files at a time, so that open dashboards can't take all CPUs from the
-/// containers.
+/// Maximum number of queries that read the files concurrently, so that open dashboards can't take
+/// all CPUs from the containers.
 pub(crate) const READS_AT_ONCE_MAX: usize = 2;
 
-/// Takes the samples, and answers queries about them. Clones share both.
+/// Takes the samples and serves queries about them. Clones share the same state.
 #[derive(Clone)]
 pub struct Recorder {
     dir: PathBuf,
@@ -47,7 +47,7 @@ impl Recorder {
         }
     }
 
-    /// The newest sample, and each later one. It also changes while the disk is full.
+    /// Returns a watch on the newest sample. It is updated even while the disk is full.
     pub fn latest(&self) -> watch::Receiver<Arc<Sample>> {
         self.latest.subscribe()
     }
@@ -75,7 +75,7 @@ impl Recorder {
         })
     }
 
-    /// This node's share of an answer, for [`merge`]. `None` if the daemon is stopping.
+    /// Returns this node's partial result, for [`merge`]. Returns `None` if the daemon is stopping.
     pub fn query(&self, query: Query) -> BoxFuture<'_, Option<UsageHistory>> {
         Box::pin(async move {
             let turn = Arc::clone(&self.reads).acquire_owned().await;

@@ -70,7 +70,7 @@ impl Values {
 
 #[cfg(test)]
 impl Subject {
-    /// A container called `name`, which belongs to a task if that has the form
+    /// Returns a container called `name`. It belongs to a task if the name has the form
     /// `SERVICE.SLOT.ANYTHING`.
     pub(super) fn named(name: &str) -> Arc<Self> {
         let number = name.bytes().fold(1_u8, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte));

@@ -1,5 +1,5 @@
-//! Turns the kernel's counters into samples. It reads files and asks no shim, so a container never
-//! notices it.
+//! Turns the kernel's counters into samples. It only reads files and queries no shim, so containers
+//! are not affected.
 
 use super::machine;
 use super::sample::{Sample, Subject, Values};
@@ -12,7 +12,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-/// Characters of a name that are recorded. An image can set a label to any text.
+/// Recorded names are truncated to this many characters, because an image can set a label to any
+/// text.
 pub(super) const NAME_CHARS_MAX: usize = 255;
 
 /// Remembers the counters of the last round.
@@ -101,8 +102,8 @@ fn subject(info: &ContainerInfo) -> Arc<Subject> {
     })
 }
 
-/// The usage between two readings of the counters. A counter that went back, as when an interface
-/// is removed, reads as no load.
+/// Returns the usage between two readings of the counters. A counter that decreased, for example
+/// because an interface was removed, counts as no load.
 fn values(before: &Counters, now: &Counters, elapsed: Duration) -> Values {
     let per_s = |before: u64, now: u64| {
         let rate = u128::from(now.saturating_sub(before)) * 1_000_000 / elapsed.as_micros().max(1);

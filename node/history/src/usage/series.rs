@@ -1,4 +1,5 @@
-//! From samples to the columns of an answer, and from the answers of nodes to one. Pure.
+//! Aggregates samples into the columns of a response, and merges the responses of several nodes.
+//! Does no I/O.
 
 use super::sample::{IS_RATE, Row, Sample, Subject};
 use super::sampler::NAME_CHARS_MAX;
@@ -7,15 +8,15 @@ use shoal_model::primitives::error::printable;
 use shoal_wire::v1::usage_history::{UsageHistory, UsageSeries};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The most steps of one answer.
+/// Maximum number of time steps in one response.
 pub const POINTS_MAX: u32 = 720;
-/// The most parts of one answer, unless they are nodes.
+/// Maximum number of parts in the breakdown of one response. A breakdown by node has no such limit.
 const PARTS_MAX: usize = 32;
-/// The shortest text that is matched as a prefix of an id. A shorter one is only a name, since `db`
-/// is also the beginning of one id in 256.
+/// The shortest text that is matched as an id prefix. Shorter text is matched only as a name,
+/// because a name such as `db` is also the prefix of one id in 256.
 const ID_CHARS_MIN: usize = 12;
 
-/// What a node is asked for.
+/// The query that is sent to a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Query {
     pub select: Select,
@@ -38,7 +39,8 @@ pub enum Select {
     Services(BTreeSet<String>),
 }
 
-/// Steps of equal length. All nodes get the same ones, so that their answers can be added.
+/// A time range divided into steps of equal length. All nodes use the same steps, so that their
+/// results can be summed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
     start_s: u64,
@@ -47,8 +49,8 @@ pub struct Span {
 }
 
 impl Span {
-    /// At most `points` steps that cover `seconds`, and end at the last multiple of their length up
-    /// to `until_s`. A chart that is read again thus keeps its old points.
+    /// Returns at most `points` steps that cover `seconds`. They end at `until_s`, rounded down to
+    /// a multiple of the step length, so that a refreshed chart keeps its old points.
     pub fn new(until_s: u64, seconds: u32, points: u32) -> Self {
         let step_s = seconds.div_ceil(points.clamp(1, POINTS_MAX)).max(1);
         let points = seconds.div_ceil(step_s);
@@ -56,8 +58,8 @@ impl Span {
         Self { start_s: first * u64::from(step_s), step_s, points }
     }
 
-    /// As [`Self::new`], but the last step is the one that `until_s` lies in. That suits sums,
-    /// which need no whole step.
+    /// Like [`Self::new`], but the last step is the one that contains `until_s`. This suits sums,
+    /// which are meaningful for an incomplete step too.
     pub fn including(until_s: u64, seconds: u32, points: u32) -> Self {
         let step_s = Self::new(until_s, seconds, points).step_s;
         Self::new(until_s.saturating_add(u64::from(step_s) - 1), seconds, points)
@@ -89,7 +91,7 @@ impl Span {
         (self.start_s, self.after(self.points()))
     }
 
-    /// The steps that a sample reaches into, each with the seconds that they share.
+    /// Returns the steps that a sample overlaps, each with the overlap in seconds.
     fn shares(self, sample: &Sample) -> impl Iterator<Item = (usize, u64)> + use<> {
         let from_s = sample.at_s.saturating_sub(sample.period_s.into());
         let to_s = sample.at_s;
@@ -103,14 +105,15 @@ impl Span {
 }
 
 impl Select {
-    /// The name of the part that a container counts for, or `None` if it is not wanted.
+    /// Returns the name of the part to which a container's usage is added, or `None` if the query
+    /// excludes the container.
     fn part<'a>(&self, subject: &'a Subject) -> Option<&'a str> {
         let is_id = |text: &str, id: &dyn ToString| {
             text.len() >= ID_CHARS_MIN && id.to_string().starts_with(text)
         };
         let Subject { id, name, task, service, service_id, stack } = subject;
-        // A task's container is called `SERVICE.SLOT.TASK`. The tasks that follow each other in a
-        // slot make one part.
+        // A task's container is called `SERVICE.SLOT.TASK`. Successive tasks in the same slot are
+        // combined into one part.
         let slot = task.and(name.rsplit_once('.')).map_or(name.as_str(), |(slot, _)| slot);
         match self {
             Self::Cluster => None,
@@ -124,11 +127,12 @@ impl Select {
     }
 }
 
-/// For each step that has any: the rates times their seconds, and the peaks of the amounts.
+/// For each step that has samples: each rate multiplied by its duration in seconds, and the peak of
+/// each amount.
 type Steps = BTreeMap<usize, Row>;
 
-/// Gathers the samples of one node. Its memory follows what ran, not the number of names times the
-/// number of steps.
+/// Aggregates the samples of one node. Memory use grows with what actually ran, not with the number
+/// of names times the number of steps.
 pub(super) struct Fold<'a> {
     query: &'a Query,
     /// The seconds of each step in which the node was recording.
@@ -166,7 +170,7 @@ impl<'a> Fold<'a> {
         }
     }
 
-    /// The answer has no times, because the caller knows them.
+    /// Returns the result without its times, which the caller already knows.
     pub(super) fn finish(self) -> UsageHistory {
         let weight = |(_, steps): &(String, Steps)| {
             [0, 1].map(|column| steps.values().map(|row| u128::from(row[column])).sum())
@@ -203,7 +207,8 @@ fn series(name: String, steps: &Steps, recorded_s: &[u64]) -> UsageSeries {
     series
 }
 
-/// Keeps the parts that have used the most CPU or memory, which `weight` gives, in their order.
+/// Keeps the parts with the highest CPU or memory usage according to `weight`, preserving their
+/// order.
 fn largest<T>(parts: Vec<T>, weight: impl Fn(&T) -> [u128; 2]) -> Vec<T> {
     let weights: Vec<_> = parts.iter().map(weight).collect();
     let [cpu, memory] =
@@ -219,9 +224,9 @@ fn largest<T>(parts: Vec<T>, weight: impl Fn(&T) -> [u128; 2]) -> Vec<T> {
     parts.filter_map(|(place, part)| kept.contains(&place).then_some(part)).collect()
 }
 
-/// Adds up the answers of nodes, each with the node's name. They are not trusted: whatever they
-/// hold, the result has columns of the right length, a bounded number of parts, and printable
-/// names.
+/// Sums the responses of the nodes, each given with the node's name. The responses are not trusted:
+/// whatever they contain, the result has columns of the right length, a bounded number of parts,
+/// and printable names.
 pub fn merge(query: &Query, answers: Vec<(String, UsageHistory)>) -> UsageHistory {
     let span = query.span;
     let is_cluster = query.select == Select::Cluster;

@@ -1,5 +1,5 @@
-//! The client side of the registry protocol: which address, which protocol, what to try again, and
-//! what an error means.
+//! The client side of the registry protocol: choosing the address and the scheme, retrying, and
+//! interpreting errors.
 
 mod auth;
 mod session;
@@ -32,24 +32,24 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// How often a broken transfer is taken up again, or a busy registry asked again.
+/// Maximum number of retries after an interrupted transfer or a busy response from the registry.
 pub const RETRIES_MAX: u32 = 5;
 const BACKOFF: Backoff =
     Backoff::new(Duration::from_millis(200), Duration::from_secs(5)).without_jitter();
 /// The longest `Retry-After` that is honoured.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
-/// After this many bytes of progress, a transfer's count of retries starts again.
+/// A transfer's retry count is reset after this many bytes of progress.
 const RETRY_RESET_BYTES: u64 = 1 << 20;
-/// How long a registry that does not speak TLS may take to show that it speaks HTTP.
+/// Timeout for probing whether a registry that does not speak TLS speaks plain HTTP.
 const PLAIN_PROBE_S: u64 = 3;
 
-/// Why a registry did not give what was asked for.
+/// Why a registry request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RegistryError {
     /// The registry does not know the image.
     #[error("manifest for {reference} not found: manifest unknown")]
     UnknownImage { reference: String },
-    /// The registry wants other credentials, or hides that the repository does not exist.
+    /// The registry rejected the credentials, or is hiding that the repository does not exist.
     #[error(
         "pull access denied for {repository}, repository does not exist or may require 'docker login': {message}"
     )]
@@ -94,12 +94,12 @@ pub enum RegistryError {
     /// The received content does not match the request.
     #[error("registry `{registry}` sent content that does not match {expected}")]
     WrongDigest { registry: String, expected: String },
-    /// A document is larger than any honest one.
+    /// A document is larger than any legitimate one.
     #[error(
         "registry `{registry}` has a document {digest} of {size} bytes, more than the limit of {DOCUMENT_BYTES_MAX}"
     )]
     TooLarge { registry: String, digest: Digest, size: u64 },
-    /// The transfer broke again and again.
+    /// The transfer was interrupted too many times.
     #[error("transfer from the registry `{registry}` broke off {retries} times")]
     Broken {
         retries: u32,
@@ -115,7 +115,7 @@ pub enum RegistryError {
         #[source]
         err: RequestError,
     },
-    /// A certificate or key of ours can't be read.
+    /// A local certificate or key can't be read.
     #[error("failed to read the certificates in `{}`", path.display())]
     Certificates {
         /// The directory or file.
@@ -144,9 +144,8 @@ pub(crate) struct Fetched {
 }
 
 impl Registry {
-    /// Finds out how the registry wants to be spoken to, and fetches the document that `reference`
-    /// names. Plain HTTP is only tried with loopback addresses and registries that were declared
-    /// insecure.
+    /// Detects the registry's protocol, and fetches the document that `reference` points to. Plain
+    /// HTTP is only tried with loopback addresses and registries that were declared insecure.
     pub(crate) async fn connect(
         options: &ImageStoreOptions,
         reference: &Reference,
@@ -189,8 +188,8 @@ impl Registry {
         mirror: &Mirror,
         reference: &Reference,
     ) -> Result<Self, RegistryError> {
-        // The caller's limit on reach does not apply, because the mirror comes from the daemon's
-        // settings.
+        // The caller's restriction on reachable addresses does not apply, because the mirror comes
+        // from the daemon's settings.
         let options = &ImageStoreOptions { reach: Reach::Anywhere, ..options.clone() };
         let mut registry =
             Self::open(options, &mirror.host, mirror.scheme.clone(), reference, None).await?;
@@ -198,8 +197,8 @@ impl Registry {
         Ok(registry)
     }
 
-    /// Whether the registry of `reference` takes these credentials; the image itself need not
-    /// exist.
+    /// Checks whether the registry of `reference` accepts these credentials. The image itself need
+    /// not exist.
     pub(crate) async fn check_credentials(
         options: &ImageStoreOptions,
         reference: &Reference,
@@ -208,7 +207,7 @@ impl Registry {
         Self::reach(options, reference, Some(auth), false).await?.check().await
     }
 
-    /// Finds out how the registry wants to be spoken to. Any answer will do.
+    /// Detects the registry's protocol. Any response counts as success.
     pub(crate) async fn reach(
         options: &ImageStoreOptions,
         reference: &Reference,
@@ -236,8 +235,8 @@ impl Registry {
         parse_url(&format!("{}/v2/{}/{path}", self.session.origin, self.reference.path()))
     }
 
-    /// A request below the repository, repeated while the registry is busy or the connection
-    /// breaks.
+    /// Sends a request for a path in the repository. Retries while the registry is busy or the
+    /// connection breaks.
     async fn request(
         &self,
         method: Method,
@@ -270,8 +269,8 @@ impl Registry {
         reference: &Reference,
         auth: Option<&RegistryAuth>,
     ) -> Result<Self, RegistryError> {
-        // The registry name of stack images is refused without a DNS lookup, which could be slow,
-        // or complete the name with a search domain.
+        // The registry host name of stack images is rejected without a DNS lookup. A lookup could
+        // be slow, or could resolve the name under a search domain.
         if host == stack_images::REGISTRY {
             return Err(RegistryError::UnknownImage { reference: reference.familiar() });
         }
@@ -290,7 +289,8 @@ impl Registry {
         let server = if host == "docker.io" { "registry-1.docker.io" } else { host };
         let origin = format!("{protocol}://{server}");
         let reach = match (&options.reach, parse_url(&origin)) {
-            // An untrusted registry must not send the daemon to this machine's own services.
+            // An untrusted registry must not be able to redirect the daemon to services on this
+            // machine.
             (Reach::Anywhere, Ok(url)) if !insecure => {
                 Reach::From(url.host_str().unwrap_or_default().trim_matches(['[', ']']).to_owned())
             }
@@ -327,7 +327,8 @@ impl Registry {
         Err(with_way_out(options, error, insecure).await)
     }
 
-    /// The digest that the registry gives for the tag in answer to a `HEAD`, if it does.
+    /// Returns the digest that the registry reports for the tag in response to a `HEAD` request, if
+    /// any.
     pub(crate) async fn announced(&self) -> Option<Digest> {
         let path = format!("manifests/{}", self.reference.tag()?);
         let accept = accepted();
@@ -427,8 +428,8 @@ impl Registry {
         }
     }
 
-    /// Sends the bytes of a blob; a transfer that breaks is taken up where it stopped. The receiver
-    /// checks the digest.
+    /// Downloads a blob into the channel, resuming an interrupted transfer where it stopped. The
+    /// receiver checks the digest.
     pub(crate) async fn blob(
         &self,
         digest: &Digest,
@@ -478,7 +479,7 @@ impl Registry {
     }
 
     /// Requests the blob from `offset`. Returns the stream, and how many of its first bytes lie
-    /// before `offset`. The inner error is worth a retry.
+    /// before `offset`. The inner error is retryable.
     async fn open_blob(
         &self,
         digest: &Digest,
@@ -560,7 +561,7 @@ pub(crate) fn mirrors(options: &ImageStoreOptions, reference: &Reference) -> Vec
     }
 }
 
-/// How a registry may be spoken to, in the order in which it is tried.
+/// Returns the URL schemes that are allowed for a registry, in the order in which they are tried.
 async fn protocols(options: &ImageStoreOptions, host: &str) -> Vec<Scheme> {
     let mut protocols = vec![Scheme::HTTPS];
     if is_insecure(options, host).await {
@@ -569,7 +570,7 @@ async fn protocols(options: &ImageStoreOptions, host: &str) -> Vec<Scheme> {
     protocols
 }
 
-/// Says what to do about a registry that could not be reached, where the reason shows it.
+/// Adds a suggested fix to the error for an unreachable registry, if the cause points to one.
 async fn with_way_out(
     options: &ImageStoreOptions,
     error: RegistryError,
@@ -605,7 +606,7 @@ async fn answers_in_plain_http(host: &str) -> bool {
         let stream = tokio::net::TcpStream::connect(address).await?;
         let request = hyper::Request::get("/v2/").header(header::HOST, host).body(Bytes::new());
         let answer = shoal_http::exchange(stream, request.map_err(io::Error::other)?, 0).await?;
-        // Servers that want TLS say so with this status.
+        // A server that requires TLS responds to plain HTTP with this status.
         io::Result::Ok(answer.status() != hyper::StatusCode::BAD_REQUEST)
     };
     let limit = Duration::from_secs(PLAIN_PROBE_S);
@@ -620,7 +621,8 @@ fn announced_digest(response: &Response<Incoming>) -> Option<Digest> {
     response.headers().get("docker-content-digest")?.to_str().ok()?.parse().ok()
 }
 
-/// The time before the next attempt: growing, and at least what the registry has asked for.
+/// Returns the delay before the next attempt. It grows with each attempt, and is at least the delay
+/// that the registry requested.
 fn pause(attempt: u32, cause: Option<&RequestError>) -> Duration {
     let own = BACKOFF.pause_after(attempt);
     match cause {

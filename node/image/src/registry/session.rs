@@ -18,7 +18,7 @@ pub(super) struct Session {
     /// `scheme://host[:port]`, and the path of a mirror.
     pub(super) origin: String,
     repository: String,
-    /// Tokens are asked for with the right to push.
+    /// Whether tokens are requested with push permission.
     pub(super) pushes: bool,
     auth: Option<RegistryAuth>,
     /// The `Authorization` header that answered the last challenge.
@@ -42,8 +42,8 @@ impl Session {
         }
     }
 
-    /// A successful response to `GET /v2/{path}`. Each request may answer one challenge, which
-    /// renews an expired token.
+    /// Sends `GET /v2/{path}` and returns the response if it is successful. Each request may
+    /// respond to one authentication challenge, which renews an expired token.
     pub(super) async fn get(
         &self,
         path: &str,
@@ -60,7 +60,8 @@ impl Session {
         self.send(&url, Request { method: &Method::GET, headers, payload: &Payload::EMPTY }).await
     }
 
-    /// A request to a URL that the registry has named. One on another server gets no credentials.
+    /// Sends a request to a URL that the registry provided. No credentials are sent if the URL is
+    /// on another server.
     pub(super) async fn write(
         &self,
         method: Method,
@@ -177,7 +178,7 @@ fn challenge<'h>(
         .find(|challenge| challenge.scheme.eq_ignore_ascii_case(scheme))
 }
 
-/// Turns a failure into an error with the registry's words.
+/// Turns an unsuccessful response into an error with the registry's message.
 async fn successful(response: Response<Incoming>) -> Result<Response<Incoming>, RequestError> {
     shoal_http::successful(response, error_message).await
 }
@@ -204,8 +205,8 @@ struct ErrorEntry {
     message: Option<String>,
 }
 
-/// `code: message` for each error, as Docker writes it. Programs search for these words, so the
-/// status supplies those that the server has left out.
+/// Formats each error as `code: message`, as Docker does. Other programs match on this text, so any
+/// part that the server omitted is derived from the status.
 fn error_message(status: StatusCode, body: &[u8]) -> String {
     let (usual_code, usual_message) = match status {
         StatusCode::UNAUTHORIZED => ("unauthorized", "authentication required"),

@@ -1,7 +1,7 @@
 //! Requests that write to a repository: blobs, mounts and manifests.
 //!
-//! A blob goes in one request, which every registry takes. Chunks are for the rest of a broken
-//! upload, and for proxies that limit the size of a request.
+//! A blob is uploaded in one request, which every registry accepts. Chunked uploads are used to
+//! resume an interrupted upload, and for proxies that limit the size of a request.
 
 use super::{RETRY_RESET_BYTES, Registry, RegistryError, is_passing, pause};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ const CHUNK_BYTES: u64 = 8 << 20;
 const CHUNK_BYTES_MIN: u64 = 1_000_000;
 const OCTETS: (HeaderName, &str) = (header::CONTENT_TYPE, "application/octet-stream");
 
-/// A blob on its way to a registry.
+/// A blob that is being uploaded to a registry.
 pub(crate) struct Outgoing<'a> {
     pub(crate) digest: &'a Digest,
     pub(crate) file: Arc<File>,
@@ -27,7 +27,7 @@ pub(crate) struct Outgoing<'a> {
     pub(crate) on_retry: &'a (dyn Fn(u32) + Sync),
 }
 
-/// How far an upload is.
+/// The progress of an upload.
 struct Upload {
     /// Where the registry expects the next request; `None` before the first.
     location: Option<Url>,
@@ -36,8 +36,8 @@ struct Upload {
 }
 
 impl Registry {
-    /// Whether the repository has the blob. A refusal counts as no: the upload then fails with an
-    /// error message.
+    /// Whether the repository has the blob. A denied request counts as `false`; the upload that
+    /// follows then fails with an error message.
     pub(crate) async fn has_blob(&self, digest: &Digest) -> Result<bool, RegistryError> {
         self.has(&format!("blobs/{digest}"), &[]).await
     }
@@ -54,8 +54,8 @@ impl Registry {
         }
     }
 
-    /// Asks for a blob of the repository `from` of the same registry. A registry may decline for
-    /// any reason.
+    /// Requests a cross-repository mount of a blob from the repository `from` in the same registry.
+    /// A registry may decline for any reason.
     pub(crate) async fn mount(&self, digest: &Digest, from: &str) -> Result<bool, RegistryError> {
         let path = format!("blobs/uploads/?mount={digest}&from={from}");
         match self.request(Method::POST, &path, &[], Bytes::new()).await {
@@ -85,7 +85,8 @@ impl Registry {
         self.check_stored(&response.map_err(|err| self.explain_write(err))?, &document.digest)
     }
 
-    /// Sends a blob. A broken upload goes on where the registry says it is, or else starts again.
+    /// Uploads a blob. An interrupted upload resumes at the offset that the registry reports, or
+    /// else starts again.
     pub(crate) async fn upload(&self, blob: Outgoing<'_>) -> Result<(), RegistryError> {
         let mut upload = Upload { location: None, offset: 0, chunk_bytes: u64::MAX };
         let mut attempt = 0;
@@ -111,8 +112,8 @@ impl Registry {
                 _ if is_passing(&err) => {}
                 _ => return Err(self.explain_write(err)),
             }
-            // Only progress beyond the furthest offset resets the count, so that the retries of one
-            // blob are bounded.
+            // Only progress beyond the furthest offset so far resets the retry count, so that the
+            // retries for one blob are bounded.
             if upload.offset >= reset_at {
                 (attempt, reset_at) = (0, upload.offset + RETRY_RESET_BYTES);
             }
@@ -155,7 +156,7 @@ impl Registry {
         self.session.write(Method::PUT, url, &[OCTETS], &Payload::EMPTY).await
     }
 
-    /// Asks how much of an upload has arrived, or begins a new one.
+    /// Queries how much of an upload the registry has received, or starts a new upload.
     async fn position(&self, upload: &mut Upload, size: u64) -> Result<Url, RequestError> {
         if let Some(url) = upload.location.clone() {
             match self.session.write(Method::GET, url.clone(), &[], &Payload::EMPTY).await {

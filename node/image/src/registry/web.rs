@@ -12,7 +12,7 @@ use shoal_model::image::digest::DOCUMENT_BYTES_MAX;
 use shoal_model::image::digest::Digest;
 use shoal_model::image::reference::Reference;
 
-/// Pages of a catalogue or of a list of tags.
+/// Maximum number of pages that are read from a catalogue or a tag list.
 const PAGES_MAX: usize = 1000;
 
 /// A repository that a search found.
@@ -25,7 +25,8 @@ pub struct SearchResult {
 }
 
 impl ImageStore {
-    /// Searches the registry of `place`. One without a search service is asked for its catalogue.
+    /// Searches the registry of `place`. If the registry has no search service, its catalogue is
+    /// used instead.
     pub async fn search(
         &self,
         place: &Reference,
@@ -97,7 +98,7 @@ impl ImageStore {
             Err(RegistryError::UnknownImage { .. }) => {}
             listed => return listed,
         }
-        // Where the registry keeps no such list, clients keep it under a tag.
+        // If the registry has no referrers API, clients store the list of referrers under a tag.
         let tag = format!("{}-{:.64}", digest.algorithm().name(), digest.hex());
         let index = match registry.manifest(None, Some(&tag)).await {
             Err(RegistryError::UnknownImage { .. }) => return Ok(Vec::new()),
@@ -155,7 +156,7 @@ fn names(list: Vec<Value>) -> Vec<String> {
     list.iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// The list `field` of all pages of an answer.
+/// Collects the list `field` from all pages of a paginated response.
 async fn list(
     session: &Session,
     origin: &str,
@@ -167,7 +168,8 @@ async fn list(
     let mut bytes_left = DOCUMENT_BYTES_MAX;
     for _ in 0..PAGES_MAX {
         let response = session.get_url(parse_url(&url)?, &[]).await?;
-        // Only the query of the next page is used, so that credentials stay with the registry.
+        // Only the query string of the link to the next page is used, so that credentials are never
+        // sent to another server.
         let link = response
             .headers()
             .get(header::LINK)

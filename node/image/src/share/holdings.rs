@@ -1,4 +1,4 @@
-//! The images that this node can give to others.
+//! The images that this node can serve to other nodes.
 
 use crate::content::ContentError;
 use crate::image::Image;
@@ -21,13 +21,14 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub struct Inventory {
     pub documents: Vec<Vec<u8>>,
-    /// The blobs of its layers, also of the other platforms that it keeps.
+    /// The blobs of the image's layers, including those of the other platforms that are stored for
+    /// it.
     pub blobs: Vec<Digest>,
     pub tags: Vec<Reference>,
 }
 
 impl ImageStore {
-    /// Changes whenever the list of images does.
+    /// Returns a watch that is notified whenever the image list changes.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.inner.changed.subscribe()
     }
@@ -46,16 +47,16 @@ impl ImageStore {
         listed.filter_map(holding).take(HOLDINGS_MAX).collect()
     }
 
-    /// The listed images that were built for a stack, without those that somebody has given another
-    /// name. Blocks.
+    /// Returns the listed images that were built for a stack, except those that were also given a
+    /// name outside of that stack. Blocks.
     pub fn stack_images(&self) -> Vec<StackImage> {
         let index = self.inner.index();
         let own = self.list().into_iter().filter(is_only_of_its_stack);
         own.map(|image| described(&index, &image)).take(HOLDINGS_MAX).collect()
     }
 
-    /// The images that [`Self::note_releases`] was given. One of a stack is left out once somebody
-    /// has given it a name outside of that stack. Blocks.
+    /// Returns the images that were passed to [`Self::note_releases`]. A stack's image is left out
+    /// once it has been given a name outside of that stack. Blocks.
     pub fn releases(&self) -> Vec<ReleaseImage> {
         let index = self.inner.index();
         let all =
@@ -71,7 +72,7 @@ impl ImageStore {
         releases.take(HOLDINGS_MAX).collect()
     }
 
-    /// Remembers that each of these images is that of the service with the given name. Blocks.
+    /// Records, for each of these images, the name of the service that uses it. Blocks.
     ///
     /// # Errors
     /// The list of images can't be written.
@@ -96,13 +97,14 @@ impl ImageStore {
         })
     }
 
-    /// Whether some images may be releases from before the node made notes of them.
+    /// Whether some images may belong to releases from before this node started to record releases.
     pub fn lacks_past_releases(&self) -> bool {
         let index = self.inner.index();
         !index.has_past_releases && !index.images.is_empty()
     }
 
-    /// Like [`Self::note_releases`], and remembers that these are all of the past. Blocks.
+    /// Like [`Self::note_releases`], and also marks the backfill of past releases as complete.
+    /// Blocks.
     ///
     /// # Errors
     /// The list of images can't be written.
@@ -117,13 +119,13 @@ impl ImageStore {
         })
     }
 
-    /// Whether a container, also a stopped one, or a build uses the image with this id.
+    /// Whether a container (running or stopped) or a build uses the image with this id.
     pub fn is_in_use(&self, id: &Digest) -> bool {
         !self.inner.holders(id).is_empty()
     }
 
-    /// The image with this tag, if the tag was given on this node. The tag comes first among the
-    /// result's names. Blocks.
+    /// Returns the image with this tag, if the tag was set on this node. The tag comes first among
+    /// the result's names. Blocks.
     pub fn made_here(&self, name: &Reference) -> Option<HeldImage> {
         let index = self.inner.index();
         let id = index.names.get(name)?;
@@ -133,8 +135,8 @@ impl ImageStore {
         (held.names.first()?.1 == Provenance::Made).then_some(held)
     }
 
-    /// The image with this manifest or index, which may also be the manifest of another platform
-    /// that it keeps. Blocks.
+    /// Returns the parts of the image with this manifest or index digest. The digest may also be
+    /// that of another platform's manifest that is stored for the image. Blocks.
     ///
     /// # Errors
     /// A document can't be read.
@@ -175,7 +177,8 @@ impl ImageStore {
         self.inner.index().pinned(image).cloned()
     }
 
-    /// The manifests that an image lacks, if it came from other nodes with the index `top`. Blocks.
+    /// For an image that came from other nodes with the index `top`, returns the manifests of that
+    /// index that are missing on this node. Blocks.
     pub fn missing_platforms(&self, top: &Digest) -> Vec<Digest> {
         let index = self.inner.index();
         let has_origin = |id| index.origin(id).is_some_and(|origin| origin.top == *top);
@@ -186,8 +189,8 @@ impl ImageStore {
         list.filter(|variant| !variant.is_available()).map(|variant| variant.digest).collect()
     }
 
-    /// Makes an image that came from other nodes with the index `top` keep those of its platforms
-    /// that are here, as a loaded one does. Blocks.
+    /// For an image that came from other nodes with the index `top`, retains those of its platforms
+    /// that are on this node, as is done for an image loaded from an archive. Blocks.
     ///
     /// # Errors
     /// The list of images can't be written.
@@ -220,8 +223,8 @@ impl ImageStore {
         Some((id.clone(), tags.map(|(name, _)| name.clone()).collect()))
     }
 
-    /// Percent of the store's file system that are in use: of its space or its inodes, whichever is
-    /// more. Blocks.
+    /// Returns the usage of the store's file system in percent: of its space or of its inodes,
+    /// whichever is higher. Blocks.
     pub fn disk_percent(&self) -> Option<u64> {
         let disk = nix::sys::statvfs::statvfs(self.inner.content.root()).ok()?;
         let used = disk.blocks().saturating_sub(disk.blocks_free());
@@ -293,7 +296,8 @@ impl Inner {
         })
     }
 
-    /// The index of an image that keeps another architecture than that of `own`.
+    /// Returns the image's index, if the image is also stored for an architecture other than that
+    /// of `own`.
     fn index_pin(&self, index: &Index, id: &Digest, own: &Pin) -> Option<IndexPin> {
         let (top, others) = self.kept_platforms(index, id)?;
         let mut manifests = vec![own.clone()];

@@ -1,7 +1,8 @@
-//! The store's side of passing images between nodes: offering images, and receiving them in pieces.
+//! The store's side of transferring images between nodes: offering images, and receiving them in
+//! chunks.
 //!
-//! *Absent:* nodes, and any trust in the source. Documents and layers are checked against the
-//! digest that was asked for.
+//! This module knows nothing of nodes, and never trusts the source. Documents and layers are
+//! checked against the requested digest.
 
 mod holdings;
 mod outline;

@@ -1,4 +1,4 @@
-//! The documents of an image, read from wherever they came.
+//! Parses the documents of an image (indexes, manifest and configuration), whatever their source.
 
 use crate::image::Layer;
 use crate::machine::machine_platform;
@@ -23,7 +23,8 @@ pub enum Purpose {
     Keep,
 }
 
-/// An image for one platform without its layers. Every document in it follows from one digest.
+/// An image for one platform, without its layers. All of its documents are reachable from one root
+/// digest.
 #[derive(Debug, Clone)]
 pub struct Outline {
     /// Indexes from the top down, the manifest, the configuration.
@@ -42,7 +43,8 @@ enum Reading {
 }
 
 impl Outline {
-    /// Follows `top` through `documents`, which may be anything. `None`: one is missing.
+    /// Follows the references from `top` through `documents`, which are untrusted. Returns `None`
+    /// if a document is missing.
     ///
     /// # Errors
     /// The image is malformed, or does not suit the purpose.
@@ -57,7 +59,7 @@ impl Outline {
         })
     }
 
-    /// The documents, for the next node.
+    /// Returns the raw documents, to be sent on to another node.
     pub fn documents(&self) -> Vec<Vec<u8>> {
         self.documents.iter().map(|(_, bytes)| bytes.clone()).collect()
     }

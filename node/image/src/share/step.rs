@@ -1,4 +1,4 @@
-//! The result of a build step, between the builder of one node and that of another.
+//! Transfers the result of a build step from one node's builder to another's.
 
 use crate::create::{CreateError, NewImage, Role};
 use crate::feed::feed;
@@ -23,8 +23,8 @@ pub struct Step {
 pub type StepLookup = Box<dyn Fn(Digest) -> BoxFuture<'static, Option<Step>> + Send + Sync>;
 
 impl ImageStore {
-    /// Unpacks the layer of a step on `below`, for which the caller holds a lease. It goes with the
-    /// build cache.
+    /// Unpacks the layer of a step on `below`, for which the caller holds a lease. The layer is
+    /// removed together with the build cache.
     ///
     /// # Errors
     /// [`CreateError`].

@@ -1,5 +1,5 @@
-//! Takes in an image whose blobs arrive in any order. Each layer is unpacked as far as its blob is
-//! whole.
+//! Receives an image whose blobs arrive in any order. Each layer is unpacked as far as the start of
+//! its blob has arrived without gaps.
 
 use super::outline::Outline;
 use crate::content::{ContentError, TmpPath, sync_dir};
@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, watch};
 const UNCHECKED_RATIO_MAX: u64 = 20;
 const UNCHECKED_BYTES: u64 = 64 << 20;
 
-/// An image on its way in. Layers that are complete stay while this lives.
+/// An image that is being received. Completed layers are kept as long as this value lives.
 #[derive(Debug)]
 pub struct Intake {
     store: ImageStore,
@@ -37,7 +37,7 @@ pub struct Intake {
     _hold: Hold,
 }
 
-/// A blob on its way in: a temporary file that goes with its last user.
+/// A blob that is being received, in a temporary file that is deleted when its last user drops it.
 #[derive(Debug)]
 pub struct Part {
     pub blob: Digest,
@@ -45,7 +45,7 @@ pub struct Part {
     file: File,
     pace: Pace,
     path: TmpPath,
-    /// Bytes at the start that will not change any more.
+    /// The length of the blob's complete prefix, which will not change any more.
     whole: watch::Sender<u64>,
 }
 
@@ -54,21 +54,21 @@ pub struct Part {
 pub struct Naming {
     /// The image's name. If that has a tag and no digest, the image gets the tag.
     pub name: Reference,
-    /// No registry is known to have it.
+    /// Whether no registry is known to have the image.
     pub home_made: bool,
 }
 
-/// Why an image was not taken in.
+/// Why an image could not be received.
 #[derive(Debug, thiserror::Error)]
 pub enum TakeError {
-    /// The bytes are to blame: they may be right from another source.
+    /// The received data is bad. Another source may have a good copy.
     #[error("failed to get layer {blob}")]
     Bytes {
         blob: Digest,
         #[source]
         err: LayerError,
     },
-    /// This machine is to blame.
+    /// The failure is local to this machine.
     #[error(transparent)]
     Local(#[from] LayerError),
 }
@@ -80,7 +80,8 @@ impl From<ContentError> for TakeError {
 }
 
 impl Part {
-    /// Blocks. The bytes below [`Self::mark_whole`] must not be written again.
+    /// Writes `bytes` at `offset`. Blocks. Bytes that [`Self::mark_whole`] has declared complete
+    /// must not be written again.
     ///
     /// # Errors
     /// The disk is full, or fails.
@@ -90,7 +91,7 @@ impl Part {
         written.map_err(|err| ContentError::io("write", &self.path.0, err))
     }
 
-    /// Lets the first `bytes` be unpacked. Blocks.
+    /// Marks the first `bytes` as complete, so that they can be unpacked. Blocks.
     pub fn mark_whole(&self, bytes: u64) {
         let before = self.whole.send_replace(bytes.min(self.bytes));
         if before / WRITE_BACK_BYTES < bytes / WRITE_BACK_BYTES {
@@ -121,7 +122,7 @@ impl Part {
         tokio::join!(hash, self.feed(sender)).0
     }
 
-    /// Sends the bytes in order, as they become whole.
+    /// Sends the bytes in order, as they are marked complete.
     async fn feed(self: Arc<Self>, sender: mpsc::Sender<io::Result<Bytes>>) {
         let mut whole = self.whole.subscribe();
         let mut offset = 0;
@@ -145,7 +146,7 @@ impl Part {
 }
 
 impl ImageStore {
-    /// Begins to take an image in. Blocks.
+    /// Starts to receive an image. Blocks.
     pub fn intake(&self, outline: Outline) -> Intake {
         let mut names = layer_names(&outline.layers);
         names.extend(outline.documents.iter().map(|(digest, _)| digest.clone()));
@@ -159,14 +160,15 @@ impl Intake {
         &self.outline
     }
 
-    /// The store has the same files and settings already, perhaps in other blobs.
+    /// Whether the store already has an image with the same files and configuration, perhaps in
+    /// different blobs.
     fn is_known(&self) -> bool {
         let record = self.store.inner.index().images.get(&self.outline.id).cloned();
         let content = &self.store.inner.content;
         record.is_some_and(|record| record.layers.iter().all(|layer| content.has_blob(&layer.blob)))
     }
 
-    /// An empty part for each blob that the store lacks, lowest first. Blocks.
+    /// Creates an empty part for each blob that the store lacks, lowest layer first. Blocks.
     ///
     /// # Errors
     /// The disk has no space for them, or fails.
@@ -199,8 +201,8 @@ impl Intake {
         Ok(parts)
     }
 
-    /// Unpacks and verifies the layers while `parts` fill, and lists the image. Dropping the future
-    /// leaves no image.
+    /// Unpacks and verifies the layers while `parts` are being written, and then adds the image to
+    /// the list. Dropping the future leaves no image.
     ///
     /// # Errors
     /// [`TakeError`].
@@ -264,8 +266,8 @@ impl Intake {
         Ok(layers)
     }
 
-    /// Unpacks and verifies a layer from its part. It is `None` if there is no such part, because
-    /// the store has the blob.
+    /// Unpacks and verifies a layer from its part. Returns `None` if the layer has no part because
+    /// the store already has the blob.
     async fn stage(
         &self,
         layer: &Layer,
@@ -315,8 +317,8 @@ impl Intake {
     }
 }
 
-/// Adds the received image to the list of images. One that a user has brought to this node stays
-/// the user's. Without `layers`, the image's existing record is kept.
+/// Adds the received image to the image list. An image that a user brought to this node remains
+/// marked as the user's. Without `layers`, the image's existing record is kept.
 fn list(
     index: &mut Index,
     outline: &Outline,

@@ -1,7 +1,8 @@
 //! Remembers which paths of a route have worked, and counts their failures, in bounded memory.
 //!
-//! A path is a method and a [pattern](path_pattern). Only a success makes an entry, so nothing is
-//! ever reported about a path that has never worked. The leader decides what raises an alarm.
+//! A path here means a method and a [pattern](path_pattern). Only a successful request creates an
+//! entry, so nothing is ever reported about a path that has never worked. The leader decides what
+//! raises an alarm.
 
 #[cfg(test)]
 mod traffic_tests;
@@ -16,34 +17,38 @@ use shoal_model::route::proxy::{FAILING_PATHS_MAX, FailingPath, PATH_NAME_BYTES_
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
-/// A path's hash chooses one of so many sets, in which it may replace the least used entry.
+/// The number of sets in the path cache. A path's hash selects its set, in which it may evict the
+/// least used entry.
 const SETS: usize = 128;
 const ENTRIES_PER_SET: usize = 8;
 /// The most paths of a route whose failures are counted at a time.
 const TROUBLES_MAX: usize = 32;
-/// A path counts as one that has worked for this long after its last success.
+/// How long a path is remembered as working after its last success.
 const REMEMBERED_FOR: Duration = Duration::from_secs(7 * 24 * 3_600);
-/// Without a further failure, a path that its version has never served is reported for this long.
+/// How long a failing path stays reported after its last failure, if the failing version has never
+/// served it.
 const BROKEN_FOR: Duration = Duration::from_secs(24 * 3_600);
-/// Without a further failure, a path that is refused since a release is reported for this long. A
-/// few invalid forms can also cause such refusals.
+/// How long a path that is refused since a release stays reported after its last failure. A few
+/// invalid form submissions can also cause such refusals.
 const REFUSED_FOR: Duration = Duration::from_secs(900);
-/// Without a further failure, a failing path that its version has served before is reported for
-/// this long. The cause may have ended unnoticed.
+/// How long a failing path stays reported after its last failure, if the failing version has served
+/// it before. The cause may have ended unnoticed.
 const DISTURBED_FOR: Duration = Duration::from_secs(300);
-/// So many successes in a row show that a path works again.
+/// The number of consecutive successes after which a path counts as recovered.
 const SUCCESSES_FOR_RECOVERY: u8 = 3;
 /// Paths whose failures have begun within this time probably share their cause.
 const TOGETHER_WITHIN: Duration = Duration::from_secs(10);
-/// The recovery of a path that has failed so often is the end of an outage.
+/// If a path recovers after at least this many failures, that counts as the end of an outage.
 const FAILURES_OF_OUTAGE: u64 = 5;
-/// The most clients that a path is known to have served.
+/// Maximum number of served clients that are remembered for each path.
 const KNOWN_CLIENTS_MAX: usize = 8;
-/// A path that usually fails a smaller share of its requests has no long runs of bad luck.
+/// If a path's usual failure rate is below this, a long run of failures is not attributed to
+/// chance.
 const UNSTEADY_SHARE_MIN: f64 = 0.02;
-/// The share of its requests that a broken path is taken to fail.
+/// The assumed failure rate of a broken path.
 const BROKEN_SHARE: f64 = 0.9;
-/// The log-likelihood ratio that chance reaches about once in a million runs of failures.
+/// The log-likelihood ratio at which a path counts as broken. About one in a million runs of
+/// failures reaches it by chance.
 const CERTAIN: f64 = 14.0;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,14 +81,15 @@ struct Paths {
 struct Entry {
     hash: u32,
     served: u32,
-    /// The refusals by versions that have also served it.
+    /// How often the path was refused by versions that have also served it.
     refused: u32,
-    /// How often a failure has followed a success in those versions. An outage counts once.
+    /// How often a failure followed a success in the versions that have served the path. An outage
+    /// counts once.
     lapses: u32,
     served_at_last_lapse: u32,
-    /// The hashes of clients that it has served. A newer one may take the place of an older one.
+    /// The hashes of clients for which the path has worked. A newer hash may evict an older one.
     clients: [Option<u32>; KNOWN_CLIENTS_MAX],
-    /// The newest version that has served it.
+    /// The newest version that has served the path.
     version: u64,
     served_at: Instant,
 }
@@ -111,8 +117,8 @@ impl PathHistory {
         }
     }
 
-    /// The paths that fail for the most clients. Forgets the failures of a version that no longer
-    /// `runs`, so a release or a rollback begins without any.
+    /// Returns the paths that fail for the most clients. Forgets the failures of versions for which
+    /// `runs` is false, so a release or a rollback starts with no failures.
     pub(crate) fn failing(&self, runs: impl Fn(u64) -> bool, now: Instant) -> Vec<FailingPath> {
         let troubles = &mut self.0.lock().troubles;
         troubles.retain(|Trouble { path, last_at, .. }| {
@@ -143,7 +149,7 @@ impl Paths {
             return;
         }
         // The least used entry is evicted. The sort is stable, so in a flood of paths that are
-        // asked for once, each only replaces the one before.
+        // requested only once, each new path evicts only its predecessor.
         if set.len() == ENTRIES_PER_SET {
             set.sort_by_key(|entry| Reverse((entry.is_recent(at), entry.served)));
             set.pop();
@@ -169,8 +175,9 @@ impl Paths {
         if trouble.successes_in_row < SUCCESSES_FOR_RECOVERY && !trouble.path.is_refused {
             return;
         }
-        // The end of an outage also clears the other paths that began to fail with it or later, or
-        // rarely requested ones would stay reported. One that still fails is counted anew.
+        // The end of an outage also clears the other paths that began to fail at the same time or
+        // later. Otherwise rarely requested paths would stay reported. A path that still fails is
+        // counted from zero again.
         let outage = (trouble.path.failed >= FAILURES_OF_OUTAGE).then_some(trouble.first_at);
         self.troubles.retain(|other| {
             !other.is_of(hash, version)
@@ -184,8 +191,8 @@ impl Paths {
         let Some(entry) = set.find(|it| it.hash == hash && it.is_recent(at)) else { return };
         let is_since_release = entry.version < version;
         let is_refused = outcome == Outcome::Refused;
-        // Any request can be refused. So a refusal is a fault only if the path was rarely refused
-        // before, and this newer version has never served it.
+        // Any request can be refused legitimately. So a refusal counts as a failure only if the
+        // path was rarely refused before, and this newer version has never served it.
         if is_refused && !(is_since_release && entry.refused < entry.served / 4) {
             entry.refused = entry.refused.saturating_add(1);
             return;
@@ -242,7 +249,8 @@ impl Trouble {
         self.path.hash == hash && self.path.version == version
     }
 
-    /// Whether a broken path explains the numbers far better than the path's usual failures do.
+    /// Whether the counts are far better explained by the path being broken than by its usual
+    /// failure rate.
     fn is_unusual(&self) -> bool {
         // The cap lets an outage show even on a path that has always failed most requests.
         let usual = self.usual_share.min(0.5);

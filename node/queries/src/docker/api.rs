@@ -1,5 +1,5 @@
-//! Finds this machine's Docker daemon, and sends it requests. They name no version of the API,
-//! because no single one is taken by both old and new daemons.
+//! Finds this machine's Docker daemon, and sends it requests. The requests specify no API version,
+//! because no single version is accepted by both old and new daemons.
 
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Bytes, Incoming};
@@ -18,7 +18,7 @@ use std::{fs, io};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-/// Docker's data root, unless it is configured.
+/// Docker's default data root.
 pub(super) const USUAL_ROOT: &str = "/var/lib/docker";
 const USUAL_SOCKET: &str = "/run/docker.sock";
 const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -27,7 +27,7 @@ const READ_WAIT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) type Result<T> = std::result::Result<T, DockerError>;
 
-/// Why a question about Docker has no answer.
+/// Why a request to Docker failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum DockerError {
     #[error("Docker does not run there: start it")]
@@ -87,7 +87,8 @@ pub(super) struct Docker {
 }
 
 impl Docker {
-    /// `None` if none runs, or if it is Shoal under Docker's name.
+    /// Finds the Docker daemon. Returns `None` if none is running, or if it is really Shoal running
+    /// under Docker's name.
     pub(super) async fn find() -> Result<Option<Self>> {
         let Some(socket) = shoal_spawn::spawn_blocking(socket).await? else { return Ok(None) };
         let docker = Self { socket };
@@ -99,7 +100,7 @@ impl Docker {
         decode(self.document(path).await?)
     }
 
-    /// An answer with all of its fields, also those that Shoal does not know.
+    /// Returns a response as raw JSON, including fields that Shoal does not know.
     pub(super) async fn document(&self, path: &str) -> Result<Value> {
         let reading = async { whole(self.send(Method::GET, path, Vec::new()).await?).await };
         let bytes = timeout(READ_WAIT_MAX, reading).await.map_err(DockerError::exchange)??;
@@ -132,7 +133,8 @@ impl Docker {
         let stream = TokioIo::new(stream.map_err(DockerError::file("connect to", &self.socket))?);
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(stream).await.map_err(DockerError::exchange)?;
-        // The connection ends with the answer's body, which also gets its errors.
+        // The connection task ends with the response body, through which its errors are reported
+        // too.
         drop(shoal_spawn::spawn(connection));
         let response = sender.send_request(request).await.map_err(DockerError::exchange)?;
         let status = response.status();
@@ -149,7 +151,7 @@ pub(super) fn decode<T: DeserializeOwned>(document: Value) -> Result<T> {
     Ok(shoal_wire::go::decode(document).map_err(DockerError::exchange)?.value)
 }
 
-/// Turns a refusal with the `harmless` status into `None`.
+/// Turns an error response with the `harmless` status into `None`.
 pub(super) fn unless<T>(harmless: StatusCode, answer: Result<T>) -> Result<Option<T>> {
     match answer {
         Err(DockerError::Refused { status, .. }) if status == harmless => Ok(None),
@@ -157,7 +159,7 @@ pub(super) fn unless<T>(harmless: StatusCode, answer: Result<T>) -> Result<Optio
     }
 }
 
-/// Checks a name that becomes a part of a path.
+/// Validates a name for use as a path segment.
 pub(super) fn segment(name: &str) -> Result<&str> {
     let is_valid = name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.chars().all(|it| it.is_ascii_alphanumeric() || "-_.:".contains(it));
@@ -173,8 +175,8 @@ pub(super) async fn whole(body: Incoming) -> Result<Bytes> {
     Ok(bytes.into())
 }
 
-/// The socket of a running `dockerd`. This looks for the process, because a connection to the
-/// socket would have systemd start a Docker that the user has stopped. Blocks.
+/// Returns the socket of a running `dockerd`. This searches for the process, because connecting to
+/// the socket would make systemd start a Docker daemon that the user has stopped. Blocks.
 fn socket() -> Option<PathBuf> {
     let own = PathBuf::from(format!("/proc/{}", std::process::id()));
     let mut processes = fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());

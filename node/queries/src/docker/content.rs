@@ -1,4 +1,4 @@
-//! Tells data from the other things that a container can mount.
+//! Distinguishes data from the other things that a container can mount.
 
 use super::api::{Docker, DockerError, Result, segment, unless};
 use super::objects::Volume;
@@ -9,14 +9,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// The entries of one directory among which a host name is looked for.
+/// Maximum number of entries per directory that are searched for a host name.
 const ENTRIES_MAX: usize = 100;
 /// The numbers that statfs(2) gives NFS, SMB, CIFS, SMB2 and Ceph.
 const NETWORK_FILE_SYSTEMS: [i128; 5] = [0x6969, 0x517b, 0xff53_4d42, 0xfe53_4d42, 0x00c3_6400];
-/// The files that only keep an empty directory in a repository.
+/// Placeholder files, which exist only to keep an empty directory in a repository.
 const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
-/// The path of a volume of Docker, and what is there. `None` if Docker has no such volume.
+/// Returns the path of a Docker volume and the kind of its content, or `None` if Docker has no such
+/// volume.
 pub(super) async fn of_volume(
     docker: &Docker,
     name: &str,
@@ -43,8 +44,8 @@ pub(super) async fn of_path(path: &str) -> Result<MountContent> {
     .await
 }
 
-/// Whether the first two levels of a directory have a name such as `rabbit@HOSTNAME`. Under another
-/// host name, such a program starts empty beside its data.
+/// Whether the top two levels of a directory contain a name such as `rabbit@HOSTNAME`. If such a
+/// program runs under another host name, it ignores its existing data and starts empty.
 pub(super) async fn needs_hostname(directory: &str, hostname: &str) -> Result<bool> {
     let (directory, ending) = (PathBuf::from(directory), format!("@{hostname}"));
     let entries = |dir: PathBuf| {

@@ -1,4 +1,4 @@
-//! Looks for data that a new volume would not get.
+//! Looks for existing data that a new volume would not adopt.
 
 use super::api::{Docker, Result, USUAL_ROOT, segment};
 use super::content;
@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// How long all directories together are searched for their last change. After that, the note of
-/// the move alone says whose data is the newest.
+/// Total time limit for finding the last modification in all directories. After that, only the
+/// saved state of the migration decides which data is newest.
 const SEARCH_MAX: Duration = Duration::from_secs(5);
 
 pub(super) async fn find(
@@ -67,7 +67,8 @@ pub(super) async fn find(
     Ok(found)
 }
 
-/// Where Docker had the volume's data at the last move. Its containers may be gone by now.
+/// Returns where Docker stored the volume's data at the time of the last migration. The containers
+/// may be gone by now.
 fn moved_directories(note: &Project, volume: &WantedVolume) -> Vec<String> {
     let mounts = note.containers.iter().flat_map(|container| {
         let is_own = container.service == volume.service;
@@ -85,7 +86,8 @@ fn has_writer(containers: &[Listed], volume: &str, path: &str) -> bool {
         .any(|it| it.is_writable && (it.name == volume || Path::new(&it.source).starts_with(path)))
 }
 
-/// The places where Docker would have the volume's data, each with whether the project runs on it.
+/// Returns the directories in which Docker may store the volume's data, each with whether a running
+/// container of the project uses it.
 async fn directories(
     docker: Option<&Docker>,
     containers: &[Listed],
@@ -111,7 +113,7 @@ async fn directories(
     Ok(directories)
 }
 
-/// A Docker that does not run can't be asked, but its volumes are probably in the usual place.
+/// A stopped Docker daemon can't be queried, but its volumes are probably in the default location.
 async fn path_of(docker: Option<&Docker>, name: &str) -> Result<Option<String>> {
     match docker {
         Some(docker) => Ok(content::of_volume(docker, name).await?.map(|(path, _)| path)),

@@ -1,8 +1,8 @@
-//! Keeps a Swarm from replacing the tasks of a service, so that a move can end them itself.
+//! Keeps Swarm from replacing the tasks of a service, so that a migration can stop them itself.
 //!
-//! The Swarm kills a task after its grace period, and a longer one would reach only new tasks. So
-//! the service is *held*: it asks for a platform that no machine has. The Swarm lets running tasks
-//! go on after such a change, and finds no place for new ones.
+//! Swarm kills a task after its grace period, and raising that period would affect only new tasks.
+//! So the service is *held* instead: it is updated to require a platform that no machine has. Swarm
+//! leaves running tasks alone after such a change, but can't schedule new ones.
 
 use super::api::{Docker, Result, unless};
 use super::objects::{Service, Task};
@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use std::time::Duration;
 
 const NO_SYSTEM: &str = "moving-to-shoal";
-/// How often an update is repeated. It fails if the Swarm has written to the service meanwhile.
+/// Maximum number of retries of a service update. An update fails if Swarm has modified the service
+/// in the meantime.
 const RETRIES_MAX: usize = 4;
 const LOOK_PERIOD: Duration = Duration::from_millis(250);
 
@@ -19,7 +20,7 @@ pub(super) fn is_held(spec: &Value) -> bool {
     spec["TaskTemplate"]["Placement"]["Platforms"][0]["OS"] == NO_SYSTEM
 }
 
-/// Holds the service, if it still exists.
+/// Puts the service on hold (see the module documentation), if it still exists.
 pub(super) async fn begin(docker: &Docker, name: &str) -> Result<()> {
     let mut retries = 0..RETRIES_MAX;
     loop {
@@ -36,7 +37,8 @@ pub(super) async fn begin(docker: &Docker, name: &str) -> Result<()> {
 }
 
 /// Removes a held service, and waits until its tasks on these `nodes` have ended, so that it can be
-/// created again. An update would stall on the tasks that have found no place.
+/// created again. Updating the service instead would stall on the tasks that could not be
+/// scheduled.
 pub(super) async fn remove(docker: &Docker, service: &Service, nodes: &[String]) -> Result<()> {
     docker.delete(&format!("/services/{}", service.id)).await?;
     loop {

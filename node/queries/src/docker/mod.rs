@@ -1,8 +1,8 @@
-//! The Docker daemon beside this node: what it has of a project, and the steps that move the
-//! project in. See docs/guides/from-docker.md.
+//! Inspects a project in the Docker daemon on this machine, and runs the steps that migrate the
+//! project to Shoal. See docs/guides/from-docker.md.
 //!
-//! Nothing here removes a user's volume, image or container of Compose, or starts a Docker that is
-//! stopped. A step that has begun runs to its end, even if its caller gives up.
+//! Nothing here removes a user's volume, image or Compose container, or starts a stopped Docker
+//! daemon. A step that has started runs to completion, even if its caller cancels.
 
 mod api;
 mod content;
@@ -32,7 +32,8 @@ use shoal_model::primitives::error::chain;
 use shoal_model::rpc::{ErrorCode, RpcError};
 use tokio::sync::Mutex;
 
-/// Held during a step, so that a repeated command waits for the step of the one that was killed.
+/// Held during a step, so that a rerun of a killed command waits for the step that the killed
+/// command started.
 static STEPPING: Mutex<()> = Mutex::const_new(());
 
 pub(crate) async fn serve(engine: EngineHandle, request: String) -> Result<String, RpcError> {

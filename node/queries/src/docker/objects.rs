@@ -1,5 +1,6 @@
-//! The fields of Docker's answers that a move needs. The types of `shoal_wire::docker` refuse what
-//! Shoal does not support, but another's container must be readable whatever it uses.
+//! The fields of Docker's responses that a migration needs. The types of `shoal_wire::docker` can't
+//! be used: they reject what Shoal does not support, and a Docker container must be readable
+//! whatever features it uses.
 
 use serde::{Deserialize, Serialize};
 use shoal_model::messages::netstate::STACK_LABEL;
@@ -99,7 +100,8 @@ pub(super) fn is_task(labels: &Labels) -> bool {
     labels.contains_key(TASK_LABEL)
 }
 
-/// The name that a container's service has in the stack. `None` if it is not one of `project`.
+/// Returns the name of a container's service within the stack, or `None` if the container does not
+/// belong to `project`.
 pub(super) fn service_of(labels: &Labels, project: &str) -> Option<String> {
     let label = |key: &str| labels.get(key).map(String::as_str);
     if let Some(service) = label(TASK_LABEL) {

@@ -1,4 +1,5 @@
-//! Takes fingerprints of what a container runs with, so that no value has to leave the node.
+//! Computes fingerprints of the configuration that a container runs with, so that the values
+//! themselves never have to leave the node.
 
 use super::api::{Docker, Result, unless};
 use super::objects::{ContainerConfig, Image, Inspected};
@@ -12,7 +13,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-/// The bytes that the lists of files may take in one answer.
+/// Maximum total size of the file lists in one response.
 pub(super) const LISTING_BYTES_MAX: usize = 2 << 20;
 /// The bytes that each file counts against `LISTING_BYTES_MAX`, besides its name.
 const ENTRY_BYTES: usize = 20;
@@ -39,7 +40,8 @@ pub(super) async fn take(
     prints.image = of_process(&unless(StatusCode::NOT_FOUND, image)?.unwrap_or_default().config);
     prints.process = Some(of_process(&found.config));
     for path in wanted.secrets {
-        // Compose binds the file of a secret, so a stopped container's is still on the node.
+        // Compose bind-mounts a secret's file, so the file is still on the node after its container
+        // has stopped.
         let read = match container.mounts.iter().find(|mount| mount.target == path) {
             _ if found.state.running => read_file(found.state.pid, path.clone()).await,
             Some(bind) => read_file(std::process::id(), bind.source.clone()).await,

@@ -1,4 +1,5 @@
-//! A project as Docker has it now, completed by what was saved before the move stopped it.
+//! A project's current state in Docker, merged with the state that was saved before the migration
+//! stopped it.
 
 use super::api::{Docker, DockerError, Result, decode, unless};
 use super::objects::{
@@ -21,20 +22,21 @@ use std::io;
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 
-/// Held while a note is read or written, because reading may repair the file.
+/// Held while a saved migration state is read or written, because reading may repair the file.
 static NOTES: Mutex<()> = Mutex::const_new(());
 
-/// All that is needed to go on with a move, or to undo it. It is saved as JSON.
+/// Everything that is needed to continue a migration, or to undo it. It is saved as JSON.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Project {
     pub(super) containers: Vec<DockerContainer>,
-    /// By the ids of the containers that Docker would restart.
+    /// The restart policies of the containers that Docker would restart, by container id.
     pub(super) restart_policies: BTreeMap<String, RestartPolicy>,
     /// By name.
     pub(super) services: BTreeMap<String, SavedService>,
     pub(super) is_handed_over: bool,
-    /// Docker runs the project again. The note then only says where its data is.
+    /// Whether the project runs in Docker again. The saved state then only records where its data
+    /// is.
     pub(super) is_resumed: bool,
     /// The stack was deployed.
     pub(super) is_finished: bool,
@@ -44,7 +46,7 @@ pub(super) struct Project {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct SavedService {
     pub(super) summary: SwarmService,
-    /// Exactly as Docker has given it.
+    /// The service spec, exactly as Docker returned it.
     pub(super) spec: Value,
 }
 
@@ -197,7 +199,8 @@ impl Project {
         });
     }
 
-    /// Adds what stopping has taken away. What Docker has made or started since then wins.
+    /// Restores from `saved` the information that was lost when the project was stopped. Anything
+    /// that Docker has created or started since then takes precedence.
     fn completed_by(mut self, mut saved: Self) -> Self {
         let mut renewed = BTreeSet::new();
         for container in &mut self.containers {
@@ -226,12 +229,13 @@ impl Project {
         }
     }
 
-    /// `None` if nothing was saved, or if that was started again.
+    /// Returns the saved project, or `None` if nothing was saved or the project has been started in
+    /// Docker again.
     pub(super) async fn saved(file: &Path) -> Result<Option<Self>> {
         Ok(Self::noted(file).await?.filter(|note| !note.is_resumed))
     }
 
-    /// The note of the last move, however that has ended.
+    /// Returns the saved state of the last migration, however that migration ended.
     pub(super) async fn noted(file: &Path) -> Result<Option<Self>> {
         let _turn = NOTES.lock().await;
         let read = state::parse_with_spare(file, |bytes| serde_json::from_slice::<Self>(bytes));

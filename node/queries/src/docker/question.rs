@@ -1,4 +1,4 @@
-//! The questions about a node's Docker, which share one method.
+//! The queries about a node's Docker daemon, which share one RPC method.
 
 use crate::json;
 use serde::de::DeserializeOwned;
@@ -11,7 +11,7 @@ use shoal_wire::v1::from_docker::{
 use std::marker::PhantomData;
 use std::time::Duration;
 
-/// The deadline for the look that an ordinary deployment waits for.
+/// The deadline for the inspection that an ordinary deployment waits for.
 const LOOK_DEADLINE: Duration = Duration::from_secs(15);
 /// The deadline for work that copies an image, visits every file, or waits for a database to end.
 const WORK_DEADLINE: Duration = Duration::from_mins(60);
@@ -27,7 +27,8 @@ pub enum DockerRequest {
     Step(MoveStep),
 }
 
-/// Passes such a request on to a node, whose part of the route's answer is an `A`.
+/// Forwards a `DockerRequest` to a node. `A` is the type of that node's part of the route's
+/// response.
 #[derive(Debug)]
 pub struct AskDocker<A> {
     project: String,
@@ -36,7 +37,7 @@ pub struct AskDocker<A> {
 }
 
 impl<A> AskDocker<A> {
-    /// A question about the Compose project or the Swarm's stack with this name.
+    /// Creates a query about the Compose project or Swarm stack with this name.
     pub fn new(project: String, request: DockerRequest) -> Self {
         Self { project, request, answer: PhantomData }
     }

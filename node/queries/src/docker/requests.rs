@@ -1,5 +1,5 @@
-//! The bodies of the requests to Docker. They have only the fields that a move sets, because Docker
-//! takes some empty values for settings.
+//! The bodies of the requests to Docker. They contain only the fields that a migration sets,
+//! because Docker treats some empty values as explicit settings.
 
 use super::objects::RestartPolicy;
 use serde::Serialize;

@@ -1,7 +1,8 @@
 //! Reads the secrets and configs of a Swarm.
 //!
-//! Docker's API gives no secret, and `docker cp` gives an empty file. A container's own view of its
-//! files has it, and needs no program in the image.
+//! Docker's API does not return a secret's value, and `docker cp` returns an empty file. The value
+//! can be read through a container's own view of the file system, which needs no program in the
+//! image.
 
 use super::api::{Docker, DockerError, Result, segment, unless, whole};
 use super::objects::{DaemonInfo, Image, Inspected, Listed, Service, SwarmFile, service_of};
@@ -18,11 +19,12 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
 const SECRET_BYTES_MAX: u64 = 1 << 20;
-/// The name of the service that mounts a secret which no task has, and of its image.
+/// The name of the helper service, and of its image, that mounts a secret which no task has
+/// mounted.
 const READER: &str = "shoal-secret-reader";
 const READER_FILE: &str = "/secret";
-/// The reader's image is empty, and it runs the machine's own `sleep`. So no registry is needed,
-/// and no program of the project runs.
+/// The helper's image is empty, and it runs the host's `sleep` from these directories. So no
+/// registry is needed, and none of the project's programs runs.
 const PROGRAM_DIRECTORIES: [&str; 4] = ["/bin", "/lib", "/lib64", "/usr"];
 const EMPTY_TAR: [u8; 1024] = [0; 1024];
 const READER_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -101,7 +103,7 @@ fn reader(secret: SwarmFile, image: Image, info: &DaemonInfo) -> NewService {
     let file = NewFile { name: READER_FILE, uid: "0", gid: "0", mode: 0o400 };
     let task_template = NewTask {
         container_spec: NewContainerSpec {
-            // The image is named by its id, so that Swarm asks no registry for it.
+            // The image is referenced by its id, so that Swarm does not look it up in a registry.
             image: image.id,
             command: ["sleep", "300"],
             stop_signal: "SIGKILL",

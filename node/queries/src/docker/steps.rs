@@ -1,4 +1,4 @@
-//! Takes a project's images, stops it, and starts it again.
+//! Imports a project's images from Docker, stops the project, and starts it again.
 
 use super::api::{Docker, DockerError, Result, decode, segment, unless};
 use super::objects::{
@@ -20,10 +20,10 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio_util::io::StreamReader;
 
-/// The repository in which taken images have a tag. Under their own names they would hide the
-/// registry's newer images from every later deployment.
+/// The repository in which images imported from Docker are tagged. Under their original names, they
+/// would shadow the registry's newer images in every later deployment.
 const TAKEN_IMAGES: &str = "docker.invalid/taken";
-/// Docker's time limit for a container that sets none.
+/// Docker's default stop timeout for a container.
 const USUAL_GRACE: Duration = Duration::from_secs(10);
 /// How long the step that stops a project waits for its containers to end. After that it fails, and
 /// kills nothing.
@@ -57,7 +57,7 @@ pub(super) async fn take_image(
     let store = engine.image_store().clone();
     let held = shoal_spawn::spawn_blocking(move || store.made_here(&name)).await?;
     let pin = held.ok_or_else(missing)?.pin;
-    // The architecture's variant is cut off, because a service's placement names none.
+    // The architecture's variant is dropped, because a service's placement specifies none.
     let architecture = pin.platform.architecture.split('/').next().unwrap_or_default().to_owned();
     Ok(TakenImage { digest: pin.digest.to_string(), os: pin.platform.os, architecture })
 }
@@ -90,7 +90,8 @@ pub(super) async fn take(
         }
         (MoveAction::Resume | MoveAction::Finish, None) => Ok(()),
         (MoveAction::Resume, Some(saved)) => {
-            // The user may have had Docker make some of the containers anew.
+            // Read the project again, because the user may have recreated some of its containers in
+            // Docker.
             let project = Project::read(docker, name, Some(saved)).await?;
             let containers = project.containers.clone();
             resume(docker, project).await?;
@@ -99,8 +100,8 @@ pub(super) async fn take(
     }
 }
 
-/// Swarm deletes a task's anonymous volumes with its service, unless another container has them.
-/// This makes such a container, which is never started.
+/// Swarm deletes a task's anonymous volumes together with its service, unless another container
+/// uses them. This creates such a container, which is never started.
 async fn keep_anonymous_volumes(docker: &Docker, container: &DockerContainer) -> Result<()> {
     let binds = container.mounts.iter().filter_map(|mount| {
         let name = mount.volume.as_ref().filter(|name| name.len() == ANONYMOUS_NAME_CHARS)?;
@@ -118,7 +119,7 @@ async fn keep_anonymous_volumes(docker: &Docker, container: &DockerContainer) ->
     unless(StatusCode::CONFLICT, docker.post_json(&path, &body).await).map(drop)
 }
 
-/// Ends the tasks of a Swarm's services as if they were containers of Compose.
+/// Stops the tasks of Swarm services in the same way as Compose containers.
 async fn wind_down(
     docker: &Docker,
     name: &str,
@@ -139,8 +140,8 @@ async fn wind_down(
 }
 
 async fn stop(docker: &Docker, name: &str, saved: &Project, services: &[String]) -> Result<()> {
-    // The services are removed instead of scaled to zero. One without replicas would keep its
-    // ports, and a global one can't be scaled.
+    // The services are removed instead of scaled to zero. A service without replicas would keep its
+    // ports, and a global service can't be scaled.
     for service in services {
         if saved.services.get(service).is_some_and(|saved| !is_job(&saved.spec)) {
             docker.delete(&format!("/services/{service}")).await?;
@@ -170,8 +171,8 @@ async fn end_containers(docker: &Docker, name: &str, services: &[String]) -> Res
     }
 }
 
-/// Docker answers when the container has ended. No limit suits every database, so one that may be
-/// writing its data out is killed only by its own `stop_grace_period`.
+/// Stops a container. Docker responds once it has exited. No timeout suits every database, so a
+/// container that may be flushing its data is killed only after its own `stop_grace_period`.
 async fn stop_container(docker: &Docker, id: &str) -> Result<()> {
     let found: Inspected = docker.get(&format!("/containers/{id}/json")).await?;
     if found.host_config.restart_policy.restarts() {
@@ -198,7 +199,8 @@ async fn set_restart_policy(docker: &Docker, id: &str, policy: &RestartPolicy) -
     docker.post_json(&format!("/containers/{id}/update"), &body).await
 }
 
-/// Starts all that can be started, in the order of the last start, and returns the first error.
+/// Starts everything that can be started, in the order in which it was last started, and returns
+/// the first error.
 async fn resume(docker: &Docker, mut saved: Project) -> Result<()> {
     let mut outcomes = Vec::new();
     saved.containers.retain(|container| !container.task && !container.removed);
@@ -235,13 +237,15 @@ async fn create_again(docker: &Docker, name: &str, service: SavedService) -> Res
     docker.post_json("/services/create", &with_its_data(service, &nodes)).await
 }
 
-/// A job stays in its Swarm, because creating it again would run it again.
+/// Whether the service is a job. A job is left in its Swarm, because recreating it would run it
+/// again.
 fn is_job(spec: &Value) -> bool {
     ["/Mode/ReplicatedJob", "/Mode/GlobalJob"].iter().any(|mode| spec.pointer(mode).is_some())
 }
 
-/// The spec of a service that is created again. Swarm would start it on any machine, with empty
-/// volumes, so one with mounts is kept off the machines on which it did not run.
+/// Returns the spec with which a service is recreated. Swarm could start it on any machine, with
+/// empty volumes, so a service with mounts is constrained away from the machines on which it did
+/// not run.
 fn with_its_data(service: SavedService, nodes: &[SwarmNode]) -> Value {
     let SavedService { summary, mut spec } = service;
     if spec.pointer("/TaskTemplate/ContainerSpec/Mounts").is_some() && !summary.nodes.is_empty() {

@@ -1,16 +1,18 @@
-//! Tells a program that is slow to end from one that never gets its signal.
+//! Distinguishes a program that is slow to exit from one that never receives its stop signal.
 //!
-//! The kernel drops a signal to the first process of a container unless that asks for it. A shell
-//! that runs a script does not, so Docker has always had to kill such a container.
+//! The kernel drops a signal to a container's first process unless that process handles the signal.
+//! A shell that runs a script does not, so Docker could only ever stop such a container by killing
+//! it.
 
 use shoal_model::spec::container::Signal;
 use std::fs;
 
-/// How often a process is checked for ignoring a signal. It can begin or end its wait for the
-/// signal between the reads of its `status` and `syscall` files.
+/// The number of times that a process is checked for ignoring a signal. One check is not enough,
+/// because the process can start or stop waiting for the signal between the reads of its `status`
+/// and `syscall` files.
 const LOOKS: usize = 3;
 
-/// Whether it is certain that the process would not notice the signal. Empty means `SIGTERM`.
+/// Whether the process would certainly not notice the signal. An empty `signal` means `SIGTERM`.
 pub(super) fn is_ignored(pid: u32, signal: &str) -> bool {
     let name = if signal.is_empty() { "TERM" } else { signal };
     let Ok(signal) = name.parse::<Signal>() else { return false };
@@ -19,8 +21,9 @@ pub(super) fn is_ignored(pid: u32, signal: &str) -> bool {
     (0..LOOKS).all(|_| look() == Some(false))
 }
 
-/// Whether the process is a Node.js that runs on after it has got the signal. Unless the program
-/// sets a handler, Node's own removes itself and sends the signal again, which is then dropped.
+/// Whether the process is Node.js and has kept running after receiving the signal. Unless the
+/// program sets a handler, Node's default handler removes itself and raises the signal again, which
+/// the kernel then drops.
 pub(super) fn was_dropped(pid: u32, signal: &str) -> bool {
     fs::read_link(format!("/proc/{pid}/exe")).is_ok_and(|program| program.ends_with("node"))
         && is_ignored(pid, signal)

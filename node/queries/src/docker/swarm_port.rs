@@ -6,13 +6,15 @@ use shoal_atomic_file::{Durability, state};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The file in Shoal's data root with the data root that Docker has last named.
+/// The file in Shoal's data root that caches the path of Docker's data root, as Docker last
+/// reported it.
 const ROOT_NOTE: &str = "docker-root";
-/// Exists in Docker's data root while it is in a swarm.
+/// This file exists in Docker's data root while Docker is in a swarm.
 const SWARM_STATE: &str = "swarm/docker-state.json";
 const ANSWER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Asks Docker. After a reboot it may start later than Shoal, so this notes where its state is.
+/// Queries whether Docker is in a swarm. Also saves the path of Docker's data root, because after a
+/// reboot Docker may start later than Shoal, and its state must then be read from there.
 pub async fn is_in_swarm(data_root: &Path) -> bool {
     let info = ask().await;
     if let Some(info) = &info {

@@ -1,4 +1,4 @@
-//! Finds the moves that have begun to stop a project, and were neither finished nor undone.
+//! Finds the migrations that have started to stop a project, and were neither finished nor undone.
 
 use super::api::{Docker, Result};
 use super::objects::Listed;
@@ -6,7 +6,8 @@ use super::project::{Project, directory, file_of};
 use shoal_engine::EngineHandle;
 use std::collections::BTreeSet;
 
-/// The names of their projects. A move about which Docker gives no answer counts too.
+/// Returns the project names of the unfinished migrations. A migration also counts if Docker does
+/// not respond to the query about it.
 pub async fn unfinished_moves(engine: &EngineHandle) -> BTreeSet<String> {
     let files = directory(engine).read_dir().into_iter().flatten().flatten();
     let names: Vec<String> = files
@@ -24,8 +25,8 @@ pub async fn unfinished_moves(engine: &EngineHandle) -> BTreeSet<String> {
     unfinished
 }
 
-/// Whether the noted move can still be continued. A user who has removed Compose's containers, or
-/// has stopped Docker, has given it up.
+/// Whether the saved migration can still be continued. It counts as abandoned if the user has
+/// removed the Compose containers or stopped Docker.
 async fn can_go_on(note: &Project) -> Result<bool> {
     let Some(docker) = Docker::find().await? else { return Ok(false) };
     let present: Vec<Listed> = docker.get("/containers/json?all=1").await?;

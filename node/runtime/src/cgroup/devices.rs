@@ -49,8 +49,9 @@ const ACCESS_MKNOD: i32 = 1;
 const ACCESS_READ: i32 = 2;
 const ACCESS_WRITE: i32 = 4;
 
-/// The rules as a program over (access and type, major, minor): the last rule that matches decides,
-/// so they are tested from the last to the first. Without a match nothing is allowed.
+/// Compiles the rules to a BPF program whose inputs are access, type, major and minor. The last
+/// matching rule decides, so the rules are tested in reverse order. Without a match, access is
+/// denied.
 fn program(rules: &[LinuxDeviceCgroup]) -> Vec<Instruction> {
     // r2 = type, r3 = access, r4 = major, r5 = minor
     let mut code = vec![
@@ -101,8 +102,8 @@ fn program(rules: &[LinuxDeviceCgroup]) -> Vec<Instruction> {
         code.push(instruction(MOVE, 0x00, 0, i32::from(rule.allow())));
         code.push(instruction(EXIT, 0, 0, 0));
         if always {
-            // This rule always matches, so the program ends here. The kernel refuses one with
-            // instructions that can't be reached.
+            // This rule always matches, so the program ends here. The kernel rejects a program with
+            // unreachable instructions.
             return code;
         }
     }

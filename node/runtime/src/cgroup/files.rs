@@ -9,7 +9,7 @@ use std::{fs, io};
 /// Where every distribution mounts control groups.
 pub(crate) const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
-/// Why a limit or a group can't be had.
+/// Why a limit could not be set, or a group could not be created.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CgroupError {
     #[error("failed to {attempt} `{path}`: {}", crate::failure::describe(*errno))]
@@ -33,7 +33,7 @@ impl CgroupError {
         }
     }
 
-    /// The kernel's error number, if it was the kernel.
+    /// The error number, if the error came from the kernel.
     pub(crate) fn errno(&self) -> Option<i32> {
         match self {
             Self::Kernel { errno, .. } => Some(*errno),
@@ -53,9 +53,9 @@ pub(super) struct Setting {
     pub(super) optional: bool,
 }
 
-/// Makes `dir`; parents only when they are missing, which is rare. It is world-readable regardless
-/// of the umask: programs of any user read their limits, and a user namespace must find its group
-/// to mount it.
+/// Creates `dir`, and its parents in the rare case that they are missing. The directory is
+/// world-readable regardless of the umask, because programs of any user read their limits, and a
+/// user namespace must find its group to mount it.
 pub(super) fn make_dir(dir: &Path) -> Result<(), CgroupError> {
     let made = match (fs::create_dir(dir), dir.parent()) {
         (Err(error), Some(parent)) if error.kind() == io::ErrorKind::NotFound => {
@@ -79,7 +79,7 @@ pub(super) fn write(path: &Path, value: &str) -> Result<(), CgroupError> {
         .map_err(|error| CgroupError::io("write", path, &error))
 }
 
-/// The line that sets a device's weight. Zero takes the weight back.
+/// Returns the line that sets a device's weight. Zero resets the weight.
 pub(super) fn device_weight(device: &oci_spec::runtime::LinuxWeightDevice) -> Option<String> {
     let weight = match device.weight()? {
         0 => "default".to_owned(),

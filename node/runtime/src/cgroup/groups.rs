@@ -1,5 +1,5 @@
-//! The control groups of a running container, as the daemon changes them. That needs no shim, so it
-//! also works for a container that an older version has started. Everything here blocks.
+//! Lets the daemon change the control groups of a running container. This needs no shim, so it also
+//! works for a container that an older version started. Everything here blocks.
 
 use super::files::{CGROUP_ROOT, meminfo_bytes, read_number, read_text, value_of, write};
 use super::meter::read_counters;
@@ -24,10 +24,11 @@ impl Groups {
         Self(dirs)
     }
 
-    /// Sets the share of CPU time that the groups get when others want them too.
+    /// Sets the groups' share of CPU time under contention.
     ///
     /// # Errors
-    /// The kernel refuses. Here and below, a controller that it lacks is no error.
+    /// The kernel rejects the write. In this and the following methods, a missing controller is not
+    /// an error.
     pub fn weigh_cpus(&self, rank: Priority) -> io::Result<()> {
         let Some(weight) = weight(rank) else { return Ok(()) };
         if self.is_v2() {
@@ -37,7 +38,8 @@ impl Groups {
         }
     }
 
-    /// Sets their share of the disks. It counts only on a disk with BFQ or with `io.cost`.
+    /// Sets the groups' share of disk I/O. It has an effect only on a disk with BFQ or with
+    /// `io.cost`.
     ///
     /// # Errors
     /// The kernel refuses.
@@ -48,8 +50,9 @@ impl Groups {
         files.iter().try_for_each(|file| self.set("blkio", file, weight))
     }
 
-    /// Limits the number of processes, unless it has a limit. A container that already has many may
-    /// still grow by half.
+    /// Limits the number of processes to `max`, unless the groups already have a limit. The limit
+    /// is at least 1.5 times the current number, so a container that already has many processes can
+    /// still grow.
     ///
     /// # Errors
     /// The kernel refuses.

@@ -29,16 +29,17 @@ pub struct KillCounter {
     last: KillCounts,
 }
 
-/// Out-of-memory notifications for a cgroup and its parent, since v1 does not count hits of the
-/// limit. A group is notified when it or one above it is out of memory, so the notifications that
-/// the parent has not got are hits of the group's own limit.
+/// Out-of-memory notifications for a cgroup and its parent, needed because v1 does not count hits
+/// of the limit. A group is notified when it or any ancestor is out of memory. So a notification
+/// that the group gets and its parent does not is a hit of the group's own limit.
 #[derive(Debug)]
 struct Alarms {
     own: EventFd,
     parent: EventFd,
 }
 
-/// The kills on the whole machine since its boot. While this stays the same, so do all counters.
+/// Returns the number of OOM kills on the whole machine since boot. While this is unchanged, no
+/// container's counters have changed either.
 pub fn kills_on_machine() -> u64 {
     value_of(&read_text(Path::new("/proc/vmstat")), "oom_kill")
 }
@@ -56,7 +57,7 @@ impl KillCounts {
 }
 
 impl KillCounter {
-    /// Goes on from the counts that an earlier counter has read.
+    /// Opens a counter that continues from the `known` counts of an earlier counter.
     pub fn open(groups: Groups, known: KillCounts) -> Self {
         let mut counter = Self { groups, alarms: None, last: known };
         if !counter.groups.is_v2() {
@@ -65,7 +66,7 @@ impl KillCounter {
         counter
     }
 
-    /// Once the groups are gone, the counts say that nothing was killed.
+    /// Reads the counts. Once the groups are gone, it reports no kills.
     pub fn read(&mut self) -> KillCounts {
         let file = |name: &str| self.groups.file("memory", name);
         if self.groups.is_v2() {
@@ -80,8 +81,8 @@ impl KillCounter {
         } else if let limit @ 1..MEMORY_UNLIMITED_MIN = read_number(&file("memory.limit_in_bytes"))
         {
             self.alarms = Alarms::open(&file(""));
-            // There were no notifications until now, so earlier kills count as hits of the limit if
-            // the peak usage has reached it.
+            // Notifications are received only from now on. So earlier kills are counted as hits of
+            // the limit if the peak usage has reached the limit.
             if read_number(&file("memory.max_usage_in_bytes")) >= limit {
                 self.last.limit_hits += kills.saturating_sub(self.last.kills);
             }

@@ -1,4 +1,4 @@
-//! The few counters that a history needs, read without the container's shim.
+//! Reads the few counters that the usage history needs, without involving the container's shim.
 
 use super::files::{CGROUP_ROOT, read_number, read_text, value_of};
 use super::{v1, v2};
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counters {
     pub cpu_ns: u64,
-    /// Without the inactive file cache.
+    /// Memory usage, excluding the inactive file cache.
     pub memory_bytes: u64,
-    /// What the programs need: without any file cache, and without the kernel's caches of names and
-    /// inodes.
+    /// The memory that the programs need: usage excluding all file cache and the kernel's dentry
+    /// and inode caches.
     pub needed_memory_bytes: u64,
     /// Zero stands for no limit.
     pub memory_limit_bytes: u64,
@@ -21,8 +21,8 @@ pub struct Counters {
     pub block_bytes: [u64; 2],
 }
 
-/// Reads the control groups that [`crate::Bundle::read_cgroups`] names. They know nothing of the
-/// network. The result is `None` if the groups are gone. This call blocks.
+/// Reads the counters of the control groups that [`crate::Bundle::read_cgroups`] returns. Control
+/// groups have no network counters. Returns `None` if the groups are gone. This call blocks.
 pub fn read_counters(dirs: &[PathBuf]) -> Option<Counters> {
     let first = dirs.first()?;
     let dir = |name: &str| {
@@ -57,7 +57,7 @@ pub fn read_counters(dirs: &[PathBuf]) -> Option<Counters> {
             [read + device.read_bytes, written + device.write_bytes]
         }),
     };
-    // Every process has run for a moment, so zero means that the file was gone.
+    // Every process has used some CPU time, so zero means that the file was gone.
     (cpu_ns > 0).then_some(counters)
 }
 

@@ -1,8 +1,9 @@
 //! Control groups: cgroup v1 and hybrid hosts (one hierarchy per controller) and v2 hosts (one for
 //! all).
 //!
-//! Both kinds turn OCI resources into a list of (file, value) first, by pure functions, and then
-//! write them. On a hybrid host the v1 hierarchies are used: they have the controllers.
+//! For both versions, pure functions first turn the OCI resources into a list of (file, value)
+//! pairs, which are then written. On a hybrid host the v1 hierarchies are used, because the
+//! controllers are attached to them.
 
 mod devices;
 mod files;
@@ -33,7 +34,7 @@ use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// How long the kernel may take to freeze, or to let go of an empty group.
+/// How long the kernel may take to freeze a group, or to allow the removal of an empty group.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause between two checks while waiting for the kernel.
@@ -104,7 +105,7 @@ impl Cgroup {
         }
     }
 
-    /// v1: the directory of a controller. v2: the directory.
+    /// Returns the group's directory: that of `controller` on v1, and the only one on v2.
     fn dir(&self, controller: &str) -> Option<PathBuf> {
         match &self.layout {
             Layout::V1(mounts) => mounts
@@ -137,9 +138,9 @@ impl Cgroup {
         open_dir(&dir).map(Some)
     }
 
-    /// On v2, opens the group of the container's first process, to clone others into. It may lie
-    /// below the container's own group: once a container has given controllers to its subgroups,
-    /// the kernel allows no process above them.
+    /// On v2, opens the group of the container's first process, so that other processes can be
+    /// cloned into it. That group may be a subgroup of the container's own: once a container has
+    /// enabled controllers for its subgroups, the kernel allows no process in their parent.
     pub(crate) fn group_of(&self, first: u32) -> Result<Option<fs::File>, CgroupError> {
         let Layout::V2(root) = &self.layout else {
             return Ok(None);
@@ -207,8 +208,8 @@ impl Cgroup {
                 Err(error) => refused.push((path, setting.value, error)),
             }
         }
-        // Memory and memory+swap bound each other, so a value rejected before the other was set may
-        // be accepted now.
+        // The memory limit and the memory+swap limit constrain each other, so a value that was
+        // rejected before the other was set may be accepted now.
         for (path, value, first_error) in refused {
             write(&path, &value).map_err(|_| first_error)?;
         }
@@ -280,7 +281,7 @@ impl Cgroup {
         Ok(state.lines().any(|line| line == expected))
     }
 
-    /// Begins to count the container's kills. The groups must have their limits.
+    /// Starts to count the container's OOM kills. The groups' limits must already be set.
     pub(crate) fn kill_counter(&self) -> KillCounter {
         KillCounter::open(Groups::new(self.dirs()), KillCounts::default())
     }
@@ -294,8 +295,8 @@ impl Cgroup {
     }
 }
 
-/// Kills the processes in `dirs` and removes them, with the groups that a container has made in its
-/// own. Directories that are gone already are fine.
+/// Kills the processes in `dirs` and removes the directories, including any subgroups that the
+/// container has created. Directories that are already gone are not an error.
 pub(crate) fn remove_dirs(dirs: &[PathBuf]) -> io::Result<()> {
     let start = Instant::now();
     dirs.iter().try_for_each(|dir| remove_group(dir, start))

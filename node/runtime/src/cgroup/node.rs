@@ -1,5 +1,5 @@
-//! The parent of a node's containers: how much they have together, and the groups of its chores.
-//! Everything here blocks.
+//! The parent cgroup of a node's containers: their combined resources, and the groups for
+//! background work. Everything here blocks.
 
 use super::files::{CGROUP_ROOT, make_dir, meminfo_bytes, read_number, read_text};
 use super::groups::Groups;
@@ -10,7 +10,8 @@ use shoal_model::task::priority::Priority;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Builds leave this part of the memory to the tasks, which need some file cache to run at all.
+/// Builds leave the node's memory divided by this free for the tasks, which need some file cache to
+/// run at all.
 const MARGIN_DIVISOR: u64 = 16;
 const MARGIN_BYTES_MAX: u64 = 256 << 20;
 
@@ -26,7 +27,7 @@ pub struct NodeGroup {
     is_v2: bool,
 }
 
-/// The memory of a node. Both numbers are zero if the kernel does not tell.
+/// The memory of a node. Both numbers are zero if the kernel does not report them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Memory {
     pub total_bytes: u64,
@@ -37,9 +38,9 @@ pub struct Memory {
 impl NodeGroup {
     /// The group that holds the containers of all builds.
     pub const BUILDS: &str = "builds";
-    /// The group of chores that are no containers.
+    /// The group for background processes that are not containers.
     pub const CHORES: &str = "chores";
-    /// The group that holds the tasks without data, so that they can be bounded together.
+    /// The group that holds the stateless tasks, so that they can be limited together.
     pub const WITHOUT_DATA: &str = "without-data";
 
     /// The group need not exist yet.
@@ -64,12 +65,14 @@ impl NodeGroup {
         self.memory().plus(meminfo_bytes(&read_text(Path::new("/proc/meminfo")), "SwapFree:"))
     }
 
-    /// As [`Self::memory_with_swap`], and with what the builds would give up.
+    /// Like [`Self::memory_with_swap`], but memory that the builds would have to give up also
+    /// counts as available.
     pub fn memory_for_tasks(&self) -> Memory {
         self.memory_with_swap().plus(self.needed(&self.builds_dir()))
     }
 
-    /// The node's processes at this moment, under the limits of the kernel and of its groups.
+    /// Returns the node's current number of processes, and the limit that the kernel and the node's
+    /// groups impose.
     pub fn processes(&self) -> Processes {
         // In `0.20 0.18 0.12 1/80 11206`, the machine has 80 threads.
         let load = read_text(Path::new("/proc/loadavg"));
@@ -81,12 +84,13 @@ impl NodeGroup {
         Processes::under_all(&all)
     }
 
-    /// The group [`Self::WITHOUT_DATA`], for its processes only. Its first container makes it.
+    /// Returns the group [`Self::WITHOUT_DATA`], in the `pids` hierarchy only. The group is created
+    /// with its first container.
     pub fn without_data(&self) -> Groups {
         Groups(vec![self.root("pids").join(&self.path).join(Self::WITHOUT_DATA)])
     }
 
-    /// Makes the group [`Self::BUILDS`], and bounds it.
+    /// Creates the group [`Self::BUILDS`], and sets its limits.
     ///
     /// # Errors
     /// The kernel refuses.
@@ -95,11 +99,12 @@ impl NodeGroup {
         self.bound_builds()
     }
 
-    /// Limits all builds together to the memory that nothing else needs now. A score alone would
-    /// act only after they had driven the tasks' files out of the cache, or their memory into swap.
+    /// Limits all builds together to the memory that nothing else needs now. An OOM score alone
+    /// would take effect only after the builds had evicted the tasks' files from the cache, or
+    /// pushed the tasks' memory into swap.
     ///
     /// # Errors
-    /// The kernel refuses, as v1 does if the builds have more already.
+    /// The kernel rejects the limit, as v1 does if the builds already use more.
     pub fn bound_builds(&self) -> io::Result<()> {
         let dir = self.builds_dir();
         // The builds' memory is read before and after the node's, and the larger value counts. A
@@ -109,8 +114,9 @@ impl NodeGroup {
         Groups(vec![dir]).set("memory", self.memory_limit_file(), limit)
     }
 
-    /// Gives a child of the daemon the CPU and I/O weight of background work. Its niceness counts
-    /// only within its own group, and so not against any task.
+    /// Gives a child process of the daemon the CPU and I/O weight of background work. A nice value
+    /// would not be enough: it applies only within the process's own group, and so not relative to
+    /// any task.
     ///
     /// # Errors
     /// The kernel refuses, or the process has ended.
@@ -136,7 +142,8 @@ impl NodeGroup {
         Ok(groups)
     }
 
-    /// The groups from this one upwards that have a number in `file`, each with that number.
+    /// Returns this group and those of its ancestors that have a number in `file`, each with that
+    /// number.
     fn limits(&self, controller: &str, file: &str) -> Vec<(PathBuf, u64)> {
         let root = self.root(controller);
         let dirs = self.path.ancestors().map(|path| root.join(path));
@@ -185,7 +192,7 @@ impl Memory {
         Self { available_bytes: self.available_bytes + bytes, ..self }
     }
 
-    /// The limit for builds that have `held_bytes` now.
+    /// Returns the memory limit for builds that currently use `held_bytes`.
     fn for_builds(self, held_bytes: u64) -> u64 {
         (held_bytes + self.available_bytes).saturating_sub(self.margin_bytes()).max(BUILD_BYTES_MIN)
     }

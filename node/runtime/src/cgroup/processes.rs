@@ -1,26 +1,26 @@
-//! How the processes of a node are shared out. Threads count as processes.
+//! How a node's process limit is divided up. Threads count as processes.
 
 /// The share of one task, or of one step of a build.
 const EACH_PERCENT: u64 = 40;
 
-/// The share of all tasks without data together. The rest is for databases, Shoal and the machine.
+/// The share of all stateless tasks together. The rest is for databases, Shoal and the machine.
 const WITHOUT_DATA_PERCENT: u64 = 70;
 
-/// The processes of a node or of a group.
+/// The process count and process limit of a node or a group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Processes {
     pub used: u64,
-    /// The limit on processes. It is zero if there is none, or if the kernel does not tell.
+    /// The limit on processes. It is zero if there is none, or if the kernel does not report it.
     pub limit: u64,
 }
 
 impl Processes {
-    /// Whether more than nine tenths are taken.
+    /// Whether more than 90% of the limit is in use.
     pub const fn are_nearly_gone(self) -> bool {
         self.limit > 0 && self.used * 10 > self.limit * 9
     }
 
-    /// Whether all are taken, but for the few that end when a `fork` fails.
+    /// Whether the limit is reached, allowing for the few processes that exit when a `fork` fails.
     pub const fn are_at_limit(self) -> bool {
         self.limit > 0 && self.used * 100 >= self.limit * 98
     }
@@ -40,7 +40,8 @@ impl Processes {
         self.share(WITHOUT_DATA_PERCENT)
     }
 
-    /// Several limits as one: the lowest limit, of which as little is free as under the tightest.
+    /// Combines several limits into one. The result has the lowest limit, and as few free processes
+    /// as the limit with the least headroom.
     pub(super) fn under_all(limits: &[Self]) -> Self {
         let limits = limits.iter().filter(|it| it.limit > 0);
         let limit = limits.clone().map(|it| it.limit).min().unwrap_or(0);

@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 pub(super) const CONTROLLERS: [&str; 8] =
     ["freezer", "memory", "cpu", "cpuacct", "cpuset", "devices", "pids", "blkio"];
 
-/// The kernel's "no limit" of memory, rounded down to whole pages.
+/// A memory limit of at least this size counts as no limit. The kernel reports no limit as a huge
+/// value, rounded down to whole pages.
 pub(super) const MEMORY_UNLIMITED_MIN: u64 = 1 << 62;
 
 /// Nanoseconds per tick of `cpuacct.stat`: USER_HZ is 100 on every architecture we run on.
@@ -139,7 +140,8 @@ fn memory_settings(settings: &mut Settings, memory: &LinuxMemory) -> Result<(), 
 
 fn cpu_settings(settings: &mut Settings, cpu: &LinuxCpu) -> Result<(), CgroupError> {
     settings.add("cpu", "cpu.shares", cpu.shares().filter(|s| *s != 0));
-    // The period first: a quota is refused when it is too small for the period that is still set.
+    // The period is written first, because a quota is rejected if it is too small for the current
+    // period.
     settings.add("cpu", "cpu.cfs_period_us", cpu.period().filter(|p| *p != 0));
     settings.add("cpu", "cpu.cfs_quota_us", cpu.quota().filter(|q| *q != 0));
     settings.add_optional("cpu", "cpu.cfs_burst_us", cpu.burst());
@@ -156,8 +158,8 @@ fn block_settings(settings: &mut Settings, block: &LinuxBlockIo) -> Result<(), C
         return Err(CgroupError::Unsupported("blockIO.leafWeight"));
     }
     let weight = block.weight().filter(|weight| *weight != 0);
-    // Which of the two exists depends on the disk's scheduler; without either, weights mean
-    // nothing.
+    // Which of the two weight files exists depends on the disk's I/O scheduler. If neither exists,
+    // weights have no effect.
     settings.add_optional("blkio", "blkio.weight", weight);
     settings.add_optional("blkio", "blkio.bfq.weight", weight);
     for device in block.weight_device().iter().flatten() {

@@ -9,9 +9,8 @@ use std::path::Path;
 /// The period of `cpu.max` when only a quota is given, microseconds.
 const PERIOD_DEFAULT_US: u64 = 100_000;
 
-/// Lets the groups along `path` give their children every controller that they have. The groups
-/// above a service of systemd are left alone: systemd owns them, and decides which controllers it
-/// delegates.
+/// Enables all available controllers for the children of each group along `path`. The groups above
+/// a systemd service are left alone: systemd owns them, and decides which controllers it delegates.
 pub(super) fn enable_controllers(root: &Path, path: &Path) -> Result<(), CgroupError> {
     let service = path
         .ancestors()
@@ -46,7 +45,7 @@ fn add(settings: &mut Vec<Setting>, file: &str, value: Option<impl ToString>) {
     }
 }
 
-/// A v1 number as v2 writes it: -1 is "max".
+/// Formats a v1 limit for v2, where -1 becomes "max".
 fn or_max(value: i64) -> String {
     if value < 0 { "max".to_owned() } else { value.to_string() }
 }

@@ -14,9 +14,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 /// Selects the standard streams of the container that a client attaches to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct AttachOptions {
-    /// Write input. With `stdin_once` the container's input ends when this client leaves.
+    /// Whether to write to standard input. With `stdin_once`, the container's input is closed when
+    /// this client detaches.
     pub stdin: bool,
-    /// Read standard output (with a terminal: everything).
+    /// Whether to read standard output. With a terminal, that includes all output.
     pub stdout: bool,
     /// Read standard error.
     pub stderr: bool,
@@ -90,7 +91,7 @@ impl AttachInput {
         self.half
     }
 
-    /// Sends input. Waits while the container does not read.
+    /// Sends input. Waits if the container is not reading.
     ///
     /// # Errors
     /// When the shim is gone.
@@ -110,8 +111,8 @@ impl AttachInput {
 }
 
 impl AttachOutput {
-    /// The next piece of output; `None` when the container is over and all of its output was read.
-    /// Safe to cancel.
+    /// Returns the next chunk of output, or `None` once the container has exited and all of its
+    /// output was read. Safe to cancel.
     ///
     /// # Errors
     /// `UnexpectedEof` when the shim is gone.

@@ -1,4 +1,4 @@
-//! One connection to a shim, with the file descriptors that come along.
+//! One connection to a shim, with the file descriptors that are passed over it.
 
 use crate::Bundle;
 use crate::bundle::SOCKET_NAME;
@@ -59,8 +59,8 @@ impl Conn {
         self.stream.write_all(&[0]).await
     }
 
-    /// The next frame with the descriptors that arrived by then; `None` when the shim closed the
-    /// connection.
+    /// Receives the next frame, with the descriptors received so far. Returns `None` if the shim
+    /// closed the connection.
     pub(super) async fn recv<T: DeserializeOwned>(
         &mut self,
     ) -> io::Result<Option<(T, Vec<OwnedFd>)>> {

@@ -19,8 +19,8 @@ pub enum ShimError {
     /// A shim already runs this bundle.
     #[error("bundle `{bundle}` already has a running shim")]
     AlreadyRunning { bundle: PathBuf },
-    /// The container, or an exec'ed process, could not be made. Everything that was made for it is
-    /// gone again.
+    /// The container, or an exec'ed process, could not be created. Everything that was set up for
+    /// it has been removed.
     #[error(transparent)]
     Setup(#[from] Failure),
     /// The bundle can't be read or written.
@@ -59,7 +59,7 @@ pub enum ShimError {
     /// The container is in the wrong phase for this (not running, already paused…).
     #[error("{message}")]
     WrongState { message: String },
-    /// The request makes no sense.
+    /// The request is invalid.
     #[error("{message}")]
     Invalid { message: String },
     /// This host lacks a feature that the request needs.
@@ -135,8 +135,8 @@ impl Bundle {
         ShimError::Io { bundle: self.dir().to_owned(), what, source }
     }
 
-    /// A connection that can't be made or breaks suggests that the shim is gone. `diagnose` checks
-    /// that.
+    /// Converts a connection error. Failing to connect or losing the connection suggests that the
+    /// shim is gone, which `diagnose` then verifies.
     pub(super) fn gone_or(&self, what: &'static str, source: io::Error) -> ShimError {
         match source.kind() {
             io::ErrorKind::NotFound

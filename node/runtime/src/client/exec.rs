@@ -1,5 +1,5 @@
-//! Exec'ed processes: their ends of pipes or terminal come over the connection, no byte passes
-//! through the shim.
+//! Exec'ed processes. The shim passes the descriptors of their pipes or terminal over the
+//! connection, so their data does not flow through the shim.
 
 use super::conn::Conn;
 use super::error::{ShimError, unexpected};
@@ -13,8 +13,8 @@ use std::os::fd::OwnedFd;
 /// The process to run, and which of its standard streams are connected to the caller.
 #[derive(Debug, Clone)]
 pub struct ExecSpec {
-    /// The OCI description; it must be complete: absent capabilities mean none. `terminal` asks for
-    /// a terminal.
+    /// The OCI process description. It must be complete: absent capabilities mean no capabilities.
+    /// Set its `terminal` field to get a terminal.
     pub process: Process,
     /// Whether the process gets a pipe as standard input. Otherwise it gets `/dev/null`.
     pub stdin: bool,
@@ -31,7 +31,8 @@ pub struct ExecExit {
     pub code: i32,
 }
 
-/// A running exec'ed process. Dropping the handle closes the streams; the process goes on.
+/// A running exec'ed process. Dropping the handle closes the streams, but the process keeps
+/// running.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ExecHandle {
     pid: u32,

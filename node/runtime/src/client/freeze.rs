@@ -1,11 +1,11 @@
-//! Freezes a container for a bounded time. The shim thaws it, whatever becomes of this process.
+//! Freezes a container for a limited time. The shim thaws it even if this process dies.
 
 use super::conn::Conn;
 use super::{ShimError, ShimHandle};
 use crate::proto::{Request, Response};
 use std::time::{Duration, Instant};
 
-/// A freeze. Dropping it thaws the container.
+/// A guard for a frozen container. Dropping it thaws the container.
 #[derive(Debug)]
 pub struct Frozen {
     shim: ShimHandle,
@@ -14,12 +14,13 @@ pub struct Frozen {
 }
 
 impl ShimHandle {
-    /// Freezes every process for at most `limit`, and returns when all have stopped. The container
-    /// still counts as running, or as paused. Execs wait, and any signal ends the freeze.
+    /// Freezes every process for at most `limit`, and returns when all have stopped. The
+    /// container's state stays running or paused. Execs wait during the freeze, and any signal ends
+    /// it.
     ///
     /// # Errors
-    /// [`ShimError::WrongState`] if it does not run, is frozen already, or the freeze has ended
-    /// before it began.
+    /// [`ShimError::WrongState`] if the container is not running or is already frozen, or if the
+    /// freeze was ended before it took effect.
     pub async fn freeze(&self, limit: Duration) -> Result<Frozen, ShimError> {
         let bundle = self.bundle();
         let conn = Conn::connect(bundle);
@@ -41,7 +42,8 @@ impl Frozen {
     /// Ends the freeze.
     ///
     /// # Errors
-    /// [`ShimError::WrongState`] says why it has not held for the whole time.
+    /// [`ShimError::WrongState`], with the reason, if the container did not stay frozen for the
+    /// whole time.
     pub async fn thaw(mut self) -> Result<(), ShimError> {
         self.ask(&Request::Thaw).await
     }
@@ -52,8 +54,8 @@ impl Frozen {
         let bundle = shim.bundle();
         let exchange = async {
             match conn.send(request).await {
-                // The shim may have exited together with its container. It has then sent its answer
-                // before, which can still be read.
+                // The shim may have exited together with its container. In that case it sent its
+                // response before exiting, and that can still be read.
                 Err(err) if err.kind() == std::io::ErrorKind::BrokenPipe => {}
                 sent => sent.map_err(|source| bundle.gone_or("ask", source))?,
             }

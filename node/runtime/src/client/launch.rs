@@ -1,4 +1,5 @@
-//! Starts a shim so that its container can neither reach the shim's file nor outlive the shim.
+//! Starts a shim in such a way that its container can neither access the shim's executable nor
+//! outlive the shim.
 
 use super::conn::Conn;
 use crate::Bundle;
@@ -11,15 +12,15 @@ use std::path::Path;
 use std::process::Stdio;
 use tokio::process::{Child, Command};
 
-/// The detached read-only mount that one shim runs from. Every process of the container starts as a
-/// copy of the shim, so `/proc/self/exe` leads here. Unlike a copy of the file, a mount shares its
-/// pages with all other shims.
+/// A detached read-only mount of the executable that one shim runs from. Every process of the
+/// container starts as a copy of the shim, so its `/proc/self/exe` points to this mount. Unlike a
+/// copy of the file, a mount shares its pages with all other shims.
 #[derive(Debug)]
 pub(super) struct Executable(OwnedFd);
 
 impl Executable {
-    /// Forbids executing the file again. The shim must have answered, so that the kernel has
-    /// finished loading it.
+    /// Forbids executing the file again. Call this only after the shim has responded, which shows
+    /// that the kernel has finished loading it.
     pub(super) fn seal(self) -> io::Result<()> {
         mount_setattr(self.0.as_fd(), false, libc::MOUNT_ATTR_NOEXEC, 0)?;
         // Closing the mount's descriptor makes its flags final, even for `CAP_SYS_ADMIN`. The close
@@ -39,8 +40,8 @@ pub(super) async fn launch(
     let conn = Conn::from_fd(ours.into())?;
     let mount = readonly_mount(exe)?;
     let mut command = Command::new(format!("/proc/self/fd/{}", mount.as_raw_fd()));
-    // `exe` may be `/proc/self/exe`, which says nothing in a process list, so the link's target is
-    // used as `argv[0]`.
+    // `exe` may be `/proc/self/exe`, which is uninformative in a process list, so the link's target
+    // is used as `argv[0]`.
     let name = exe.read_link().unwrap_or_else(|_| exe.to_owned());
     command.arg0(name).args(["shim", "--bundle"]).arg(bundle.dir()).env_clear();
     command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(Stdio::null());

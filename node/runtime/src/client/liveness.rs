@@ -1,5 +1,5 @@
-//! Distinguishes a dead shim from one that is silent or not understood. Only a dead shim's
-//! container is given up.
+//! Distinguishes a dead shim from one that is unresponsive or incompatible. A container is
+//! considered lost only if its shim is dead.
 
 use super::conn::Conn;
 use super::{Existing, ShimError, ShimHandle, processes, recover};
@@ -12,8 +12,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// How long a request may take before the shim is asked for its status, and how long that answer
-/// may take.
+/// How long a request may take before the shim's status is queried, and also the timeout of that
+/// status query.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long one shim may delay the daemon's start. A slower one is asked again in the background.
@@ -22,7 +22,8 @@ const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause between attempts to regain control.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// A wait that the shim has accepted. It is answered even if another process deletes the container.
+/// A wait request that the shim has accepted. It gets a response even if another process deletes
+/// the container.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct EndWatch(Conn);
 
@@ -39,12 +40,12 @@ impl EndWatch {
 impl ShimHandle {
     /// Finds the state of a bundle's shim after the daemon that spawned it is gone.
     ///
-    /// A container whose shim died without a record is [`Existing::Lost`]; its remains (processes,
-    /// cgroups) are removed before this returns. Records of an earlier boot never match a living
-    /// process.
+    /// A container whose shim died without an exit record is [`Existing::Lost`]. Its leftover
+    /// processes and cgroups are removed before this returns. Records from an earlier boot never
+    /// match a running process.
     ///
     /// # Errors
-    /// When records can't be read, or remains can't be removed.
+    /// The records can't be read, or the leftovers can't be removed.
     pub async fn attach_existing(bundle: &Path) -> Result<Existing, ShimError> {
         let bundle = Bundle::new(bundle);
         let error = match ask_status(&bundle, FIRST_ANSWER_TIMEOUT).await {
@@ -86,8 +87,8 @@ impl ShimHandle {
         Some(EndWatch(conn))
     }
 
-    /// Why the shim can't be controlled, if so. [`ShimHandle::wait`] clears it when the shim
-    /// answers again.
+    /// Returns a watch on the reason why the shim can't be controlled, if any. [`ShimHandle::wait`]
+    /// clears it when the shim responds again.
     pub fn fault(&self) -> watch::Receiver<Option<String>> {
         self.inner.fault.subscribe()
     }
@@ -160,7 +161,7 @@ impl ShimHandle {
         self.bundle().read_exit().ok().flatten().or(killed)
     }
 
-    /// Runs a request for as long as the shim shows signs of life.
+    /// Runs a request, and fails it if the shim stops responding to status queries.
     pub(super) async fn supervised<T>(
         &self,
         request: impl Future<Output = Result<T, ShimError>>,

@@ -1,7 +1,7 @@
-//! The daemon's side of a shim: spawn one, find one again, and ask it.
+//! The daemon's client for a shim: spawns a shim, reconnects to one, and sends it requests.
 //!
-//! A handle holds no essential state: everything can be queried from the shim again, so a daemon
-//! may die and the next one carries on.
+//! A handle holds no essential state. Everything can be queried from the shim again, so if the
+//! daemon dies, the next daemon can carry on.
 
 mod attach;
 mod conn;
@@ -39,7 +39,8 @@ pub struct SpawnOptions {
     pub exe: PathBuf,
     /// The directory with `config.json` and `shoal.json`.
     pub bundle: PathBuf,
-    /// How long the container may take to be made, until the shim is killed and everything undone.
+    /// Timeout for creating the container. When it expires, the shim is killed and everything is
+    /// undone.
     pub setup_timeout: Duration,
 }
 
@@ -56,13 +57,13 @@ impl SpawnOptions {
 /// The state in which a bundle's container was found.
 #[derive(Debug)]
 pub enum Existing {
-    /// The shim is alive; the container may run, wait for its start, or be over and not yet
-    /// collected. The shim may be uncontrollable: see [`ShimHandle::fault`].
+    /// The shim is alive. The container may be running, waiting to be started, or exited but not
+    /// yet deleted. The shim may be uncontrollable: see [`ShimHandle::fault`].
     Alive(ShimHandle),
     /// The shim is gone, and has left a record of how the container ended.
     Exited(Exit),
-    /// The shim died without a record: killed, or the machine was rebooted. Nothing of it runs any
-    /// more.
+    /// The shim died without an exit record, because it was killed or the machine was rebooted.
+    /// None of the container's processes is running.
     Lost,
     /// No shim ever ran here.
     Absent,
@@ -79,8 +80,8 @@ struct Inner {
     bundle: Bundle,
     shim_pid: u32,
     init_pid: u32,
-    /// The connection for short requests. Taken out while a request is on its way, so that a
-    /// cancelled request drops it instead of leaving half an answer for the next one.
+    /// The connection for short requests. It is taken out during a request, so that a cancelled
+    /// request drops the connection instead of leaving a partial response for the next request.
     control: Mutex<Option<Conn>>,
     fault: watch::Sender<Option<String>>,
     /// The container was killed together with its shim, which left no exit record.
@@ -89,8 +90,8 @@ struct Inner {
     frozen_until: watch::Sender<Option<Instant>>,
 }
 
-/// A shim that has made nothing yet, and waits for its bundle. It exits when this is dropped, or
-/// the daemon dies.
+/// A shim that has created nothing yet, and is waiting for its bundle. It exits when this is
+/// dropped, or when the daemon dies.
 #[derive(Debug)]
 pub struct IdleShim {
     options: SpawnOptions,
@@ -103,11 +104,12 @@ impl IdleShim {
     /// Starts a shim, so that the kernel loads it while the bundle is written. The directory must
     /// exist.
     ///
-    /// `new_pid_namespace` says whether the container will have one. Then the shim gets one too;
-    /// otherwise it must not, because a process can only join a PID namespace below its own.
+    /// `new_pid_namespace` says whether the container will have its own PID namespace. If so, the
+    /// shim gets a new one too. Otherwise the shim must not, because a process can only join a PID
+    /// namespace below its own.
     ///
     /// # Errors
-    /// The bundle has a shim, or the program can't be started.
+    /// The bundle already has a shim, or the program can't be started.
     pub async fn spawn(options: SpawnOptions, new_pid_namespace: bool) -> Result<Self, ShimError> {
         if let Existing::Alive(_) = ShimHandle::attach_existing(&options.bundle).await? {
             return Err(ShimError::AlreadyRunning { bundle: options.bundle });
@@ -118,12 +120,12 @@ impl IdleShim {
         }
     }
 
-    /// Makes the container of the bundle up to, but not including, its first instruction: the
-    /// namespaces exist and [`ShimHandle::pid`] is known.
+    /// Creates the bundle's container without starting its program. Afterwards the namespaces exist
+    /// and [`ShimHandle::pid`] is known.
     ///
     /// # Errors
-    /// [`ShimError::Setup`] names the stage that failed; nothing remains of a container that
-    /// failed.
+    /// [`ShimError::Setup`] reports the stage that failed. A failed container leaves nothing
+    /// behind.
     pub async fn create(self) -> Result<ShimHandle, ShimError> {
         let Self { options, mut conn, mut child, executable } = self;
         let bundle = Bundle::new(&options.bundle);
@@ -216,11 +218,12 @@ impl ShimHandle {
         &self.inner.bundle
     }
 
-    /// Lets the program run. Returns when it was executed, or with the reason why not.
+    /// Starts the container's program. Returns once it has been executed, or with the reason why it
+    /// could not be.
     ///
     /// # Errors
-    /// [`StartError::Failed`] when the program can't be executed; the container is then over (its
-    /// exit record has the same code) and wants [`ShimHandle::delete`].
+    /// [`StartError::Failed`] if the program can't be executed. The container has then exited (its
+    /// exit record has the same code), and must be removed with [`ShimHandle::delete`].
     pub async fn start(&self) -> Result<(), StartError> {
         Ok(self.done(&Request::Start).await?)
     }
@@ -228,7 +231,7 @@ impl ShimHandle {
     /// Sends `signal` to the first process, or to every process of the container.
     ///
     /// # Errors
-    /// [`ShimError::WrongState`] when the container is over.
+    /// [`ShimError::WrongState`] if the container has exited.
     pub async fn kill(&self, signal: i32, all: bool) -> Result<(), ShimError> {
         let request = Request::Kill { signal, all };
         if signal == libc::SIGKILL {
@@ -257,7 +260,7 @@ impl ShimHandle {
     /// Sets the size of the container's terminal.
     ///
     /// # Errors
-    /// [`ShimError::Invalid`] when it has none.
+    /// [`ShimError::Invalid`] if the container has no terminal.
     pub async fn resize(&self, columns: u16, rows: u16) -> Result<(), ShimError> {
         self.done(&Request::Resize { columns, rows }).await
     }
@@ -279,8 +282,8 @@ impl ShimHandle {
         Ok(matches!(phase, Phase::Running | Phase::Paused | Phase::Starting))
     }
 
-    /// Runs another process in the container: same namespaces, cgroup, seccomp filter;
-    /// capabilities, user and environment from `spec`.
+    /// Runs another process in the container. It shares the container's namespaces, cgroup and
+    /// seccomp filter, and takes its capabilities, user and environment from `spec`.
     ///
     /// # Errors
     /// [`ShimError::Setup`] when it can't be executed.
@@ -288,7 +291,7 @@ impl ShimHandle {
         self.supervised(exec::start(self.inner.bundle.clone(), spec, false)).await
     }
 
-    /// Like [`ShimHandle::exec`], but daemons that the process starts end with it too.
+    /// Like [`ShimHandle::exec`], but any daemons that the process starts are killed when it exits.
     ///
     /// # Errors
     /// [`ShimError::Setup`] when it can't be executed.
@@ -296,15 +299,16 @@ impl ShimHandle {
         self.supervised(exec::start(self.inner.bundle.clone(), spec, true)).await
     }
 
-    /// Follows the live output, and may write input. Output from before is in the log only.
+    /// Follows the live output, and optionally writes input. Earlier output is available only from
+    /// the log.
     ///
     /// # Errors
-    /// [`ShimError::WrongState`] when the container is over.
+    /// [`ShimError::WrongState`] if the container has exited.
     pub async fn attach(&self, options: AttachOptions) -> Result<AttachStreams, ShimError> {
         self.supervised(attach::start(self.inner.bundle.clone(), options)).await
     }
 
-    /// Moves the fencing deadline (`CLOCK_BOOTTIME` nanoseconds); `None` takes it away.
+    /// Sets the fencing deadline, in `CLOCK_BOOTTIME` nanoseconds. `None` removes the deadline.
     ///
     /// # Errors
     /// [`ShimError::WrongState`] when the deadline has already passed.
@@ -316,7 +320,7 @@ impl ShimHandle {
     /// Reads the counters.
     ///
     /// # Errors
-    /// [`ShimError::WrongState`] when the container is over.
+    /// [`ShimError::WrongState`] if the container has exited.
     pub async fn stats(&self) -> Result<Stats, ShimError> {
         match self.call(&Request::Stats).await? {
             Response::Stats(stats) => Ok(stats),
@@ -334,9 +338,9 @@ impl ShimHandle {
         self.done(&Request::Update { resources }).await
     }
 
-    /// Removes everything that the shim made (cgroups, socket, run files), and ends it. The
-    /// container must be over, unless `force` kills it first. Returns when the shim process is
-    /// gone; its exit record is gone too.
+    /// Removes everything that the shim created (cgroups, socket, run files), and stops the shim.
+    /// The container must have exited, unless `force` is set, which kills it first. Returns when
+    /// the shim process is gone. The exit record is removed too.
     ///
     /// # Errors
     /// [`ShimError::WrongState`] when the container still runs.

@@ -45,9 +45,9 @@ pub(super) fn living(bundle: &Bundle) -> io::Result<Option<StateRecord>> {
 }
 
 impl Bundle {
-    /// Whether the container's first process, `pid`, has ended. If it has not, what was opened
-    /// under `/proc/PID` before this call belongs to the container, and not to a later process with
-    /// that id.
+    /// Whether the container's first process, `pid`, has exited. If it has not, any file that was
+    /// opened under `/proc/PID` before this call belongs to the container, and not to a later
+    /// process that reused the id.
     ///
     /// # Errors
     /// The shim's record or `/proc` can't be read.
@@ -104,8 +104,8 @@ impl Stat {
     }
 }
 
-/// Reads a file in `/proc/PID`, as empty if the process is gone. Other errors, such as `EMFILE`,
-/// don't prove that.
+/// Reads a file in `/proc/PID`, and returns empty content if the process is gone. Other errors,
+/// such as `EMFILE`, are returned, because they don't prove that the process is gone.
 fn read_proc(pid: u32, file: &str) -> io::Result<Vec<u8>> {
     match fs::read(format!("/proc/{pid}/{file}")) {
         Err(err) if matches!(err.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => Ok(vec![]),
@@ -113,7 +113,7 @@ fn read_proc(pid: u32, file: &str) -> io::Result<Vec<u8>> {
     }
 }
 
-/// A running container that was found in `/proc`, without any of its files.
+/// A running container that was found through `/proc` alone, without reading its bundle.
 #[derive(Debug)]
 pub struct RunningBundle {
     /// The directory that its shim was started with. It may be gone.

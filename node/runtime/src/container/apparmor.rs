@@ -8,7 +8,7 @@ use nix::sys::stat::Mode;
 use oci_spec::runtime::Process;
 use std::os::fd::OwnedFd;
 
-/// The request to switch to an AppArmor profile, if the process has one configured.
+/// The request to switch to an AppArmor profile, if one is configured for the process.
 pub(super) struct Transition<'a>(Option<Request<'a>>);
 
 struct Request<'a> {

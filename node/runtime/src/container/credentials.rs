@@ -34,8 +34,8 @@ pub(super) fn become_root() -> Result<(), Failure> {
     nix::unistd::setresuid(root, root, root).map_err(|e| failed("become user 0", e))
 }
 
-/// Gives pipes and terminals to the user, so that it can reopen `/dev/stdout`. `/dev/null` stays
-/// root's.
+/// Makes the user the owner of the standard streams' pipes and terminals, so that it can reopen
+/// `/dev/stdout`. `/dev/null` stays owned by root.
 pub(super) fn own_streams(user: u32) -> Result<(), Failure> {
     if user == 0 {
         return Ok(());
@@ -57,7 +57,8 @@ pub(super) fn own_streams(user: u32) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes the working directory if it is missing, while the root can be written to.
+/// Creates the working directory if it is missing. Must run while the root file system is still
+/// writable.
 pub(super) fn make_directory(process: &Process) -> Result<(), Failure> {
     let cwd = process.cwd();
     let what = format_args!("create the working directory `{}`", cwd.display());
@@ -65,14 +66,15 @@ pub(super) fn make_directory(process: &Process) -> Result<(), Failure> {
 }
 
 /// Enters the working directory. All mounts must be in place first, because a later mount does not
-/// cover a working directory: one in `/proc/sys` would stay writable.
+/// affect the current working directory. For example, a working directory in `/proc/sys` would stay
+/// writable.
 pub(super) fn enter_directory(process: &Process) -> Result<(), Failure> {
     let cwd = process.cwd();
     paths::find(cwd)
         .and_then(nix::unistd::fchdir)
         .map_err(|e| failed(format_args!("chdir to cwd (\"{}\")", cwd.display()), e))?;
-    // Checks that the working directory is inside the container's root. One outside, reached
-    // through a leaked descriptor, has no absolute path.
+    // Checks that the working directory is inside the container's root. A directory outside of it,
+    // reached through a leaked descriptor, has no absolute path.
     match nix::unistd::getcwd() {
         Ok(path) if path.is_absolute() => Ok(()),
         Ok(_) | Err(_) => Err(failed("find the working directory inside the root", Errno::ENOENT)),
@@ -90,7 +92,7 @@ pub(super) fn set_limits(process: &Process) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Raises hard limits to those of `process`. Nobody in a user namespace may do that.
+/// Raises the hard limits to those of `process`. That is not permitted inside a user namespace.
 pub(super) fn raise_limits(process: &Process) -> Result<(), Failure> {
     for limit in process.rlimits().iter().flatten() {
         let failed = |errno| failed(format_args!("raise the limit `{}`", limit.typ()), errno);
@@ -146,7 +148,7 @@ pub(super) fn drop_privileges(process: &Process) -> Result<(), Failure> {
     capabilities::apply(&caps).map_err(|e| failed("set the capabilities", e))
 }
 
-/// The home directory of the user, from the container's own list of users.
+/// Returns the user's home directory, from the container's own `/etc/passwd`.
 pub(super) fn home_of(user: u32) -> String {
     let list = paths::open(Path::new("/etc/passwd"), OFlag::O_RDONLY)
         .ok()

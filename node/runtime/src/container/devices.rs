@@ -36,8 +36,8 @@ fn failed(what: &str, path: &Path, errno: Errno) -> Failure {
     Failure::os(Stage::Devices, format_args!("{what} `{}`", path.display()), errno as i32)
 }
 
-/// Copies of the host's nodes, taken before its root is gone: in a user namespace nodes can't be
-/// made.
+/// Mounts of the host's device nodes, cloned while the host's root is still reachable. They are
+/// needed because device nodes can't be created in a user namespace.
 pub(super) struct HostNodes(Vec<(PathBuf, OwnedFd)>);
 
 impl HostNodes {
@@ -122,7 +122,7 @@ fn make_node(path: &Path, node: &Node) -> Result<(), Failure> {
     let (dir, name) = parent_of(path).map_err(failed)?;
     let make = || mknodat(&dir, name, node.kind, Mode::from_bits_truncate(node.mode), node.device);
     let made = match make() {
-        // The configuration overrides a node of that name in the image.
+        // A configured device replaces a node of the same name in the image.
         Err(Errno::EEXIST) => {
             unlinkat(&dir, name, UnlinkatFlags::NoRemoveDir).and_then(|()| make())
         }
@@ -145,7 +145,7 @@ pub(super) fn bind_console(system: &mut SystemMounts) -> Result<(), Failure> {
     system.attach(&terminal, console)
 }
 
-/// The host's null device, to be opened while its root is there.
+/// Opens the host's null device. Must be called while the host's root is still reachable.
 pub(super) fn open_null() -> Result<OwnedFd, Failure> {
     let null = Path::new("/dev/null");
     readonly_mount(null).map_err(|errno| failed("open the host's device", null, errno))

@@ -1,7 +1,7 @@
 //! Exec'ed processes and health checks. Each takes three processes:
 //!
-//! 1. The first joins the namespaces and drops its rights. It stays outside the PID namespace, so
-//!    the container never sees a process with the host's root, descriptors or capabilities. It
+//! 1. The first joins the namespaces and drops its privileges. It stays outside the PID namespace,
+//!    so the container never sees a process with the host's root, descriptors or capabilities. It
 //!    forks the supervisor and exits.
 //! 2. The supervisor (`shoal-exec`) adopts the program's orphans, and kills and reaps them when the
 //!    program ends. Process 1 must not inherit them: most programs leave zombies, and PostgreSQL
@@ -21,7 +21,7 @@ use oci_spec::runtime::Process;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd};
 use std::time::{Duration, Instant};
 
-/// Time for an orphan to become a daemon: daemon(3) calls setsid(2) only after its parent has
+/// How long an orphan gets to become a daemon. daemon(3) calls setsid(2) only after its parent has
 /// exited.
 const DETACH_GRACE: Duration = Duration::from_millis(500);
 const DETACH_PAUSE: Duration = Duration::from_millis(5);
@@ -132,7 +132,8 @@ fn supervise(program: Pid, kill_daemons: bool) -> i32 {
     while !kill_daemons && !orphans().is_empty() && ended.elapsed() < DETACH_GRACE {
         std::thread::sleep(DETACH_PAUSE);
     }
-    // When a process is killed, its children become ours. So this repeats until none is left.
+    // When a process is killed, its children are reparented to this process. So this repeats until
+    // none is left.
     loop {
         let mut killed = orphans();
         killed.retain(|pid| kill(*pid, Signal::SIGKILL).is_ok());

@@ -1,9 +1,9 @@
-//! `createContainer` hooks: programs of the host that see the container's finished tree at the
+//! `createContainer` hooks: programs on the host that see the container's finished file tree at the
 //! bundle's root path.
 //!
-//! The tree is built after `pivot_root`, where no link leads to the host. For the hooks it moves
-//! into a copy of the host's mounts that was put aside before, and then becomes the root a second
-//! time.
+//! The tree is built after `pivot_root`, where no link leads to the host. For the hooks, the tree
+//! is moved into a copy of the host's mounts that was saved earlier. Afterwards it becomes the root
+//! a second time.
 
 use super::sys::{move_mount, open_tree, setns};
 use super::{paths, rootfs};
@@ -83,8 +83,8 @@ struct HookState<'a> {
     annotations: Option<&'a std::collections::HashMap<String, String>>,
 }
 
-/// The hook runs in the host's `/` with only its own variables: the image must not choose its
-/// libraries.
+/// Runs a hook in the host's `/` and with only the hook's own environment variables, so that the
+/// image can't influence which libraries it loads.
 fn run_one(hook: &Hook, state: &str) -> io::Result<()> {
     let file = || memfd_create(c"hook", MFdFlags::MFD_CLOEXEC).map(File::from);
     let input = file()?;

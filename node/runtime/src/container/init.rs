@@ -43,7 +43,7 @@ impl InitContext<'_> {
     fn root(&self) -> Result<PathBuf, Failure> {
         let missing = || Failure::new(Stage::Validate, "root is missing");
         let root = self.spec.root().as_ref().ok_or_else(missing)?;
-        // A relative path counts from the bundle; join keeps an absolute one.
+        // A relative path is resolved against the bundle. `join` leaves an absolute path unchanged.
         Ok(self.bundle.join(root.path()))
     }
 }
@@ -62,7 +62,7 @@ fn flag(kind: LinuxNamespaceType) -> i32 {
     }
 }
 
-/// The kinds of namespaces that the container has of its own (new or joined), as flags.
+/// Returns the flags of the namespace kinds that the container creates or joins.
 pub(crate) fn own_namespaces(linux: &Linux) -> i32 {
     let kinds = linux.namespaces().iter().flatten();
     kinds.fold(0, |flags, namespace| flags | flag(namespace.typ()))
@@ -77,12 +77,13 @@ pub(crate) fn spawn_init(context: &InitContext<'_>, stdio: ChildStdio) -> Result
     let mut back = Vec::new();
     for namespace in namespaces {
         match namespace.path() {
-            // The process enters this namespace itself once it is in its control groups, which
-            // become its root.
+            // The process creates the cgroup namespace itself once it is in its control groups, so
+            // that those become the namespace's root.
             None if namespace.typ() == LinuxNamespaceType::Cgroup => {}
             None => fresh |= flag(namespace.typ()) as u64,
-            // The shim joins the namespace for the clone, and then returns. Joining later would
-            // need rights over the namespace that a process in a new user namespace lacks.
+            // The shim joins the namespace before it clones, and switches back afterwards. If the
+            // clone joined later, it would need privileges over the namespace that a process in a
+            // new user namespace lacks.
             Some(path) => {
                 back.push(join(namespace.typ(), path)?);
             }
@@ -106,7 +107,7 @@ pub(crate) fn spawn_init(context: &InitContext<'_>, stdio: ChildStdio) -> Result
     }
 }
 
-/// Enters the namespace at `path`, and returns the descriptor and flag that lead back to the
+/// Enters the namespace at `path`, and returns the descriptor and flag needed to switch back to the
 /// current one.
 fn join(kind: LinuxNamespaceType, path: &Path) -> Result<(OwnedFd, i32), Failure> {
     let failed = |error: &std::io::Error| {
@@ -274,7 +275,7 @@ fn enter_cgroup_namespace(sync: &ChildSide, fresh: bool) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Sysctls, hidden and read-only paths, a read-only root.
+/// Applies sysctls, masked and read-only paths, and the read-only root.
 fn set_kernel(
     context: &InitContext<'_>,
     system: &SystemMounts,

@@ -1,8 +1,8 @@
-//! Making a container: the code that runs between the clone and the program's first instruction.
+//! Creates a container: the code that runs between the clone and the program's first instruction.
 //!
-//! The shim calls [`spawn_init`] and [`spawn_exec`]; both clone a process that reports over its
-//! [`Sync`] socket: first the terminal, then "ready" or a failure. The socket closes at execution,
-//! which is how success is seen.
+//! The shim calls [`spawn_init`] and [`spawn_exec`]. Both clone a process that reports over its
+//! [`Sync`] socket: first it sends the terminal, then "ready" or a failure. The socket is closed on
+//! exec, which is how the shim detects success.
 
 mod apparmor;
 mod credentials;
@@ -32,12 +32,12 @@ pub(crate) use validate::{validate, validate_resources};
 
 use std::os::fd::OwnedFd;
 
-/// The standard streams of a process that is made.
+/// The standard streams of a new process.
 #[derive(Debug)]
 pub(crate) enum ChildStdio {
     /// The descriptors that the process gets as standard input, output and error.
     Pipes(OwnedFd, OwnedFd, OwnedFd),
-    /// A new terminal of the container, with its size (columns, rows); the shim gets the other
+    /// A new terminal in the container, with its size (columns, rows). The shim gets the master
     /// side.
     Terminal(Option<(u16, u16)>),
 }

@@ -1,6 +1,6 @@
-//! The entries of `mounts`. Sources are opened before the root changes; mount points are found and
-//! made after it, when the container's own root is all there is: no link in an image leads out of
-//! it.
+//! Mounts the entries of `mounts`. Sources are opened before `pivot_root`. Mount points are
+//! resolved and created after it, when only the container's root is visible, so that no link in an
+//! image can lead outside.
 
 use super::paths;
 use super::remap::Remap;
@@ -20,13 +20,14 @@ use std::fs::{self, File};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
-/// The options of one mount, sorted out.
+/// The parsed options of one mount.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Options {
     bind: bool,
     recursive: bool,
     writable_submounts: bool,
-    /// Owners are shifted into the user namespace of a remapped container.
+    /// Whether this is an idmapped mount, which maps file owners into the user namespace of a
+    /// remapped container.
     idmap: bool,
     subpath: Option<PathBuf>,
     set: u64,
@@ -118,8 +119,8 @@ enum MountContent {
     Cgroup(Vec<CgroupTree>),
 }
 
-/// One hierarchy for `/sys/fs/cgroup`: its name there and, without a cgroup namespace, the
-/// container's own part.
+/// One hierarchy to mount under `/sys/fs/cgroup`: its name there and, if the container has no
+/// cgroup namespace, the container's own subtree.
 struct CgroupTree {
     name: &'static str,
     /// Controllers that share a hierarchy (`cpu,cpuacct`) can only be mounted together.
@@ -132,8 +133,8 @@ fn failed(what: impl std::fmt::Display, errno: Errno) -> Failure {
 }
 
 /// Opens the sources of shared and slave bind mounts, and returns one entry for each of `mounts`.
-/// Must run before propagation from the host's mount namespace is cut off: these copies then stay
-/// linked to the host, and nothing else does.
+/// Must run before propagation from the host's mount namespace is cut off, so that these mounts,
+/// and no others, keep their propagation link to the host.
 pub(super) fn open_linked(
     mounts: &[Mount],
     remap: Option<&Remap>,
@@ -185,8 +186,8 @@ pub(super) fn prepare(
         } else if kind == "cgroup" || kind == "cgroup2" {
             MountContent::Cgroup(cgroup_trees(layout, own_cgroups, cgroup_namespace)?)
         } else if kind == "proc" || kind == "sysfs" {
-            // In a user namespace, the kernel only allows these file systems while another of their
-            // kind is visible.
+            // In a user namespace, the kernel allows mounting these file systems only while another
+            // mount of the same type is visible.
             let tree = new_mount(&kind, &kind, &options.data, options.set)
                 .map_err(|errno| failed(format_args!("create the file system `{kind}`"), errno))?;
             MountContent::Tree(tree)
@@ -231,14 +232,14 @@ fn open_source(
     Ok(tree)
 }
 
-/// Opens `subpath` inside `base` with `O_PATH`. Containers may change every part of it at any
-/// moment.
+/// Opens `subpath` inside `base` with `O_PATH`. Containers may change any component of the path at
+/// any moment.
 ///
 /// # Errors
 /// When it is missing, or leads out of `base`.
 pub fn open_subpath(base: &Path, subpath: &Path) -> Result<OwnedFd, Failure> {
-    /// How often the lookup is tried. The kernel gives up on a `..` if anything is renamed
-    /// meanwhile.
+    /// Maximum number of attempts. The kernel aborts a lookup that contains `..` if anything is
+    /// renamed at the same time.
     const ATTEMPTS_MAX: usize = 1000;
     let opened = paths::find(base).and_then(|base| {
         let open = || paths::open_at(&base, subpath, OFlag::O_PATH, ResolveFlag::RESOLVE_BENEATH);
@@ -256,8 +257,8 @@ pub fn open_subpath(base: &Path, subpath: &Path) -> Result<OwnedFd, Failure> {
     })
 }
 
-/// Splits `/proc/PID/root/PATH` into the process' directory and the path as the process sees it.
-/// The directory may also be one that is held open, `/proc/PID/fd/N`.
+/// Splits `/proc/PID/root/PATH` into the process's `/proc` directory and the path as that process
+/// sees it. The directory may also be given through an open descriptor, as `/proc/PID/fd/N`.
 fn inside_process(source: &Path) -> Option<(PathBuf, PathBuf)> {
     let (process, path) = source.to_str()?.strip_prefix("/proc/")?.split_once("/root")?;
     let is_number = |text: &str| text.parse::<u32>().is_ok();

@@ -64,7 +64,7 @@ fn create(path: &Path, kind: Kind, links_left: &mut u32) -> SysResult<OwnedFd> {
     }
     let parent = path.parent().unwrap_or(Path::new("/"));
     let dir = create(parent, Kind::Directory, links_left)?;
-    // A path that ends in `..` has no name, and exists now.
+    // A path that ends in `..` has no file name, and exists once its parents do.
     let Some(name) = path.file_name() else { return find(path) };
     if let Ok(target) = readlinkat(&dir, name) {
         *links_left = links_left.checked_sub(1).ok_or(Errno::ELOOP)?;

@@ -29,8 +29,8 @@ pub(super) fn set_stdio(
     }
 }
 
-/// Replaces the shim's name and command line in a copy that stays visible in the container. Must
-/// run while `/proc` is still the host's.
+/// Replaces the shim's name and command line in a clone of the shim that stays visible in the
+/// container. Must run while `/proc` is still the host's.
 pub(super) fn set_title(title: &CStr) -> Result<(), Failure> {
     /// `arg_start` and `arg_end` follow this many fields after the name; see proc_pid_stat(5).
     const FIELDS_BEFORE: usize = 45;
@@ -92,7 +92,7 @@ pub(super) fn die_with_shim(sync: &ChildSide) -> Result<(), Errno> {
     if sync.is_connected() { Ok(()) } else { Err(Errno::EPIPE) }
 }
 
-/// A process that only has to give up its rights and execute.
+/// A fully set up process, which only has to drop its privileges and execute the program.
 pub(super) struct Prepared<'a> {
     process: &'a Process,
     seccomp: Option<&'a Program>,
@@ -126,8 +126,8 @@ impl<'a> Prepared<'a> {
         Ok(Self { process, seccomp, sync, args, env, path })
     }
 
-    /// Drops every right and descriptor that the program must not have, calls `fork`, and executes
-    /// the program in the process that returns from it.
+    /// Drops every privilege and descriptor that the program must not have, calls `fork`, and
+    /// executes the program in the process that returns from `fork`.
     pub(super) fn execute(self, fork: impl FnOnce() -> Result<(), Failure>) -> ! {
         let result = self.confine().and_then(|()| fork());
         let Err(failure) = result.and_then(|()| self.replace_process());
@@ -135,9 +135,9 @@ impl<'a> Prepared<'a> {
     }
 
     fn confine(&self) -> Result<(), Failure> {
-        // Close-on-exec is too late: the program's path or its `#!` line may lead through
-        // `/proc/self/fd`.
-        // SAFETY: `execute` never returns to the owners.
+        // Close-on-exec would close the descriptors too late, because the program's path or its
+        // `#!` line may lead through `/proc/self/fd`. SAFETY: `execute` never returns to the
+        // descriptors' owners.
         unsafe { sys::close_all_but(self.sync.as_fd()) }
             .map_err(|e| Failure::os(Stage::Exec, "close the shim's descriptors", e as i32))?;
         let process = self.process;
@@ -178,7 +178,7 @@ impl<'a> Prepared<'a> {
         nix::unistd::execve(&file, &self.args, &self.env).map_err(|errno| exec_failure(name, errno))
     }
 
-    /// The program's file, searched as docker does.
+    /// Finds the program's file, searching in the same way as Docker.
     fn find(&self) -> Result<CString, Failure> {
         let missing = || Failure::new(Stage::Exec, "process.args is empty");
         let name = self.process.args().iter().flatten().next().ok_or_else(missing)?;

@@ -1,8 +1,9 @@
-//! `docker run --init`: process 1 reaps orphans, passes signals on, and ends as its child does.
+//! `docker run --init`: process 1 reaps orphans, forwards signals, and exits with its child's exit
+//! code.
 //!
-//! It is a copy of the process that made the container, not a program in it: nothing has to be
-//! mounted, and it has the program's own rights only. It is not dumpable, so that no process in the
-//! container can reach the shim's memory or file.
+//! This process 1 is a fork of the process that created the container, and not a program inside the
+//! container. So nothing has to be mounted for it, and it has only the program's own privileges. It
+//! is not dumpable, so that no process in the container can access the shim's memory or executable.
 
 use crate::{Failure, Stage};
 use nix::errno::Errno;
@@ -38,9 +39,9 @@ pub(super) fn fork_program(sync: BorrowedFd<'_>) -> Result<(), Failure> {
             Ok(())
         }
         ForkResult::Parent { child } => {
-            // The shim sees the program executed when the last copy of the socket closes.
-            // SAFETY: the call takes integers; no destructor of a closed descriptor will run, since
-            // this process never returns from here.
+            // The shim detects that the program was executed when the last copy of the socket
+            // closes. SAFETY: the call takes integers; no destructor of a closed descriptor will
+            // run, since this process never returns from here.
             unsafe { libc::close(sync.as_raw_fd()) };
             reap(child, &all)
         }

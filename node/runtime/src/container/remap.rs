@@ -1,5 +1,5 @@
-//! A remapped container: its first process mounts as the host's root, and only then enters the user
-//! namespace.
+//! A remapped container. Its first process sets up the mounts as the host's root user, and only
+//! then enters the user namespace.
 //!
 //! Layers and volumes are idmapped mounts, so their files keep the container's own ids on disk. The
 //! user namespace is the one that owns the container's network namespace.
@@ -59,8 +59,9 @@ impl Remap {
         Ok(())
     }
 
-    /// Gives up the host's root. The container gets copies of its mount and UTS namespaces that it
-    /// owns. The kernel locks the mounts in the copy, so even `CAP_SYS_ADMIN` lifts no mask.
+    /// Enters the user namespace, which gives up root on the host. The container gets its own
+    /// copies of its mount and UTS namespaces. The kernel locks the mounts in the copy, so masked
+    /// paths can't be unmasked even with `CAP_SYS_ADMIN`.
     pub(super) fn enter(self, own_namespaces: i32) -> Result<(), Failure> {
         setns(self.0.as_fd(), libc::CLONE_NEWUSER).map_err(failed("enter the user namespace"))?;
         credentials::become_root()?;
@@ -75,8 +76,8 @@ fn owner_of_network() -> SysResult<OwnedFd> {
     owned(unsafe { libc::ioctl(network.as_raw_fd(), libc::NS_GET_USERNS) }.into())
 }
 
-/// Lets mapped users reopen `/dev/stdout`. A pipe has no path: only a process that may trace its
-/// owner reaches it.
+/// Lets mapped users reopen `/dev/stdout`, by making the pipes accessible to all users. That is
+/// safe because a pipe has no path: only a process that may trace the pipe's owner can reach it.
 pub(super) fn share_pipes(stdio: &ChildStdio) -> Result<(), Failure> {
     let ChildStdio::Pipes(input, output, errors) = stdio else { return Ok(()) };
     for stream in [input, output, errors] {

@@ -12,7 +12,7 @@ use std::fs;
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 
-/// Bytes of options that mount(2) takes: one page, with its closing zero.
+/// Maximum length of the options for mount(2): one page, minus the terminating zero byte.
 const MOUNT_OPTION_BYTES_MAX: usize = 4095;
 
 fn failed(what: impl std::fmt::Display, errno: Errno) -> Failure {
@@ -25,9 +25,9 @@ pub(super) fn isolate(propagation: Option<&str>, root: &Path) -> Result<(), Fail
     let flags = match propagation {
         None | Some("" | "private" | "rprivate") => MsFlags::MS_PRIVATE | MsFlags::MS_REC,
         Some("slave" | "rslave") => MsFlags::MS_SLAVE | MsFlags::MS_REC,
-        // Mounts may go out to the host, so only the parent mount of the root file system is cut
-        // off: pivot_root(2) fails with EINVAL while the parent mount is shared, and the root mount
-        // would show up there.
+        // With shared propagation, mounts may propagate to the host, so only the parent mount of
+        // the root file system is made private. Otherwise pivot_root(2) would fail with EINVAL, and
+        // the root mount would show up on the host.
         Some("shared" | "rshared") => {
             let parent = mount_point_of(root)?;
             return change(&parent, MsFlags::MS_PRIVATE);
@@ -47,7 +47,7 @@ fn change(path: &Path, flags: MsFlags) -> Result<(), Failure> {
         .map_err(|errno| failed(format!("change the propagation of `{}`", path.display()), errno))
 }
 
-/// The mount point that `path` lies below.
+/// Returns the mount point of the mount that contains `path`.
 fn mount_point_of(path: &Path) -> Result<PathBuf, Failure> {
     let table = fs::read_to_string("/proc/self/mountinfo").map_err(|error| {
         failed("read `/proc/self/mountinfo`", Errno::from_raw(error.raw_os_error().unwrap_or(0)))
@@ -92,8 +92,9 @@ pub(super) fn mount_root(shim: &ShimSpec, target: &Path) -> Result<(), Failure> 
     }
 }
 
-/// A volatile mount leaves a mark that forbids mounting again, for example on a restart. The
-/// kernel's overlayfs.rst allows its removal where the layer is not used after a crash.
+/// Removes the marker that a volatile overlay mount leaves behind, which would forbid mounting
+/// again, for example on a restart. The kernel's overlayfs.rst allows this as long as the layer is
+/// not used after a crash.
 fn allow_next_mount(work: &Path) -> Result<(), Failure> {
     let mark = work.join("work/incompat/volatile");
     fs::remove_file(mark.join("dirty")).and_then(|()| fs::remove_dir(&mark)).map_err(|error| {
@@ -160,8 +161,8 @@ fn mount_overlay_by_descriptors(
     mounted
 }
 
-/// Makes `target` the root and lets go of the old one. From here on no path leads to the host's
-/// files: sources of mounts must have been opened before.
+/// Makes `target` the root and unmounts the old root. From here on no path leads to the host's
+/// files, so mount sources must have been opened before.
 pub(super) fn pivot(target: &Path) -> Result<(), Failure> {
     let flags = OFlag::O_DIRECTORY | OFlag::O_PATH | OFlag::O_CLOEXEC;
     let old = open("/", flags, Mode::empty()).map_err(|errno| failed("open `/`", errno))?;

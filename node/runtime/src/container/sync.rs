@@ -1,4 +1,5 @@
-//! The socket between the shim and a process that it is making: one message per packet.
+//! The socket between the shim and a child process that it is setting up. Each packet is one
+//! message.
 
 use super::sys::SysResult;
 use crate::Failure;
@@ -17,7 +18,7 @@ use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd
 /// Maximum bytes of a message: 8 KiB. A failure has at most a few path names.
 const MESSAGE_BYTES_MAX: usize = 8 << 10;
 
-/// Maximum number of descriptors that come along with a message: one per control group.
+/// Maximum number of descriptors attached to a message: one per control group.
 const FDS_MAX: usize = 8;
 
 /// A message between the shim and its child.
@@ -25,12 +26,12 @@ const FDS_MAX: usize = 8;
 pub(crate) enum Message {
     /// From the shim: the id maps of the child's user namespace are written.
     Mapped,
-    /// Shim: the control groups exist. Carries the files that the process uses to enter them; none
-    /// if it was created inside them.
+    /// From the shim: the control groups exist. The files that the process uses to enter them are
+    /// attached, unless the process was created inside them.
     Placed,
-    /// Child: here is the terminal (a descriptor comes along).
+    /// From the child: the terminal's descriptor is attached.
     Terminal,
-    /// Child: everything but the execution is done.
+    /// From the child: setup is complete, and only executing the program remains.
     Ready,
     /// Shim: execute the program.
     Start,
@@ -101,8 +102,8 @@ impl ChildSide {
         }
     }
 
-    /// Whether the shim still has its end. A death of the shim from before [`die_with_shim`] is
-    /// seen by this alone.
+    /// Whether the shim's end of the socket is still open. This is the only way to detect that the
+    /// shim died before [`die_with_shim`] was called.
     ///
     /// [`die_with_shim`]: super::program::die_with_shim
     pub(super) fn is_connected(&self) -> bool {
@@ -121,9 +122,9 @@ impl ChildSide {
     /// Waits for the control groups and enters them.
     pub(super) fn enter_groups(&self) -> SysResult<()> {
         for entrance in self.expect(&Message::Placed)? {
-            // "0" is the writer itself. The kernel moves a single task that moves itself without a
-            // lock over all processes of the machine, for which it would have to wait many
-            // milliseconds.
+            // Writing "0" moves the writing process. When a single task moves itself, the kernel
+            // skips a machine-wide lock over all processes, which can take many milliseconds to
+            // acquire.
             nix::unistd::write(&entrance, b"0")?;
         }
         Ok(())
@@ -159,8 +160,8 @@ fn recv(socket: &OwnedFd, flags: MsgFlags) -> SysResult<Option<(Message, Vec<Own
     let flags = flags | MsgFlags::MSG_CMSG_CLOEXEC;
     let received = loop {
         match recvmsg::<UnixAddr>(socket.as_raw_fd(), &mut slices, Some(&mut space), flags) {
-            // The kernel reports once that the peer closed with unread data. The messages that it
-            // sent before closing follow.
+            // The kernel returns `ECONNRESET` once if the peer closed with unread data. The
+            // messages that the peer sent before closing can still be read afterwards.
             Err(Errno::EINTR | Errno::ECONNRESET) => {}
             other => break other?,
         }

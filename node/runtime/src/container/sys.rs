@@ -31,11 +31,11 @@ pub(super) enum Cloned {
     Parent { pid: i32, pidfd: OwnedFd },
 }
 
-/// Clones this process, like fork, with `namespaces` new, into the control group `birth_group` (v2
-/// only).
+/// Clones this process like fork. The child gets new namespaces of the kinds in `namespaces`, and
+/// starts in the control group `birth_group` (v2 only).
 ///
 /// # Safety
-/// The process must have one thread only: the child may then run any code.
+/// The process must have only one thread, so that the child can safely run any code.
 pub(super) unsafe fn clone_process(
     namespaces: u64,
     birth_group: Option<BorrowedFd<'_>>,
@@ -64,7 +64,7 @@ pub(super) unsafe fn clone_process(
     }
 }
 
-/// Sends a signal to exactly this process, whatever its number is used for by now.
+/// Sends a signal through a pidfd, so that it can't reach another process that has reused the pid.
 pub(crate) fn pidfd_send_signal(pidfd: BorrowedFd<'_>, signal: i32) -> SysResult<()> {
     // SAFETY: a null pointer means "no extra information"; no other argument is a pointer.
     Errno::result(unsafe {
@@ -102,8 +102,8 @@ pub(super) fn clone_tree(at: BorrowedFd<'_>, recursive: bool) -> SysResult<Owned
     owned(unsafe { libc::syscall(libc::SYS_open_tree, at.as_raw_fd(), c"".as_ptr(), flags) })
 }
 
-/// A detached read-only mount of one host file. Root in a container owns the host's files too, so
-/// any other handle on the file would allow `chmod` and `chown`.
+/// Returns a detached read-only mount of one host file. Root in a container counts as the owner of
+/// the host's files too, so any other kind of handle on the file would allow `chmod` and `chown`.
 pub(crate) fn readonly_mount(path: &Path) -> SysResult<OwnedFd> {
     let tree = open_tree(path, false)?;
     mount_setattr(tree.as_fd(), false, libc::MOUNT_ATTR_RDONLY | libc::MOUNT_ATTR_NOSUID, 0)?;
@@ -112,8 +112,8 @@ pub(crate) fn readonly_mount(path: &Path) -> SysResult<OwnedFd> {
     Ok(tree)
 }
 
-/// A new mount of a file system of this `kind`, attached nowhere. `options` are its own, separated
-/// by commas; `attributes` are MOUNT_ATTR_* bits.
+/// Creates a detached mount of a new file system of this `kind`. `options` are the file system's
+/// options, separated by commas. `attributes` are `MOUNT_ATTR_*` bits.
 pub(super) fn new_mount(
     kind: &str,
     source: &str,
@@ -189,7 +189,8 @@ pub(super) fn set_propagation(tree: BorrowedFd<'_>, flags: MsFlags) -> SysResult
     change_mount(tree, flags.contains(MsFlags::MS_REC), attributes)
 }
 
-/// Shows the owners in a detached mount as the user namespace `users` maps them.
+/// Makes a detached mount an idmapped mount, which maps file owners according to the user namespace
+/// `users`.
 pub(super) fn set_id_map(tree: BorrowedFd<'_>, users: BorrowedFd<'_>) -> SysResult<()> {
     let attr_set = libc::MOUNT_ATTR_IDMAP;
     let userns_fd = users.as_raw_fd().unsigned_abs().into();
@@ -224,7 +225,8 @@ pub(super) unsafe fn close_all_but(kept: BorrowedFd<'_>) -> SysResult<()> {
     let kept = kept.as_raw_fd().unsigned_abs();
     for (first, last) in [(3, kept.saturating_sub(1)), (kept + 1, libc::c_uint::MAX)] {
         if first <= last {
-            // SAFETY: the call takes integers; the caller answers for the descriptors.
+            // SAFETY: the call takes integers; the caller is responsible for the descriptors'
+            // owners.
             Errno::result(unsafe { libc::close_range(first, last, 0) })?;
         }
     }

@@ -67,8 +67,8 @@ impl SystemMounts {
         Ok(())
     }
 
-    /// Finds the mounts again after the tree was copied. They are mount points, which nobody can
-    /// rename.
+    /// Reopens the system mounts after the mount tree was copied. Looking them up by path is safe,
+    /// because nobody can rename a mount point.
     pub(super) fn reopen(&mut self) -> Result<(), Failure> {
         for (name, mount) in &mut self.0 {
             *mount = paths::find_real(Path::new(name))
@@ -93,8 +93,9 @@ impl SystemMounts {
     /// Covers each path with an empty read-only directory or with `null`, a detached mount of the
     /// null device.
     pub(super) fn mask(&self, list: &[String], null: OwnedFd) -> Result<(), Failure> {
-        // Each mask is a clone of the previous one of its kind, which costs less than a new mount.
-        // That one is attached by then, as older kernels require for cloning.
+        // Each mask is a clone of the previous mask of the same kind, which is cheaper than a new
+        // mount. The previous mask is already attached at that point, which older kernels require
+        // for cloning.
         let mut directory = None::<OwnedFd>;
         let mut file = None;
         let mut null = Some(null);
@@ -112,8 +113,8 @@ impl SystemMounts {
         })
     }
 
-    /// Must follow [`Self::mask`]: it covers each path with a copy that includes the masks below
-    /// it.
+    /// Makes the paths read-only. Must be called after [`Self::mask`], because it covers each path
+    /// with a copy of its mount tree, which has to include the masks below it.
     pub(super) fn make_readonly(&self, list: &[String]) -> Result<(), Failure> {
         self.protect(list, "write-protect", |target| {
             let tree = clone_tree(target.as_fd(), true)?;

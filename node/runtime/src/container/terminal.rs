@@ -1,4 +1,5 @@
-//! Terminals: made inside the container's own devpts, so that their names make sense there.
+//! Terminals. They are created in the container's own devpts, so that their names are valid inside
+//! the container.
 
 use super::sync::{ChildSide, Message};
 use super::sys::SysResult;
@@ -8,7 +9,7 @@ use nix::fcntl::OFlag;
 use std::os::fd::{AsFd as _, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd};
 use std::path::Path;
 
-/// Sets the size of the terminal behind `fd`, either side.
+/// Sets the size of a terminal. `fd` may be its master or its slave.
 pub(crate) fn set_window_size(fd: RawFd, columns: u16, rows: u16) -> Result<(), Errno> {
     let size = libc::winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
     // SAFETY: the request reads one structure, which outlives the call.
@@ -50,7 +51,7 @@ pub(super) fn start_session(has_terminal: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Unlocks and opens the slave of `master` by the master itself: no path is looked up.
+/// Unlocks and opens the slave through the `master` descriptor, without a path lookup.
 fn other_side(master: &OwnedFd) -> SysResult<OwnedFd> {
     let unlock: libc::c_int = 0;
     let raw = master.as_raw_fd();
@@ -63,12 +64,12 @@ fn other_side(master: &OwnedFd) -> SysResult<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(slave) })
 }
 
-/// Puts the descriptors in the places of the standard streams.
+/// Installs the descriptors as standard input, output and error.
 pub(super) fn set_streams(streams: [BorrowedFd<'_>; 3]) -> SysResult<()> {
     for (stream, place) in streams.into_iter().zip(0..) {
         if stream.as_raw_fd() == place {
-            // dup2 onto itself would leave it to be closed at execution.
-            // SAFETY: the call takes integers and touches no memory.
+            // dup2 onto the same descriptor would not clear its close-on-exec flag. SAFETY: the
+            // call takes integers and touches no memory.
             Errno::result(unsafe { libc::fcntl(place, libc::F_SETFD, 0) })?;
         } else {
             // SAFETY: the call takes integers; the descriptor that it replaces is no longer in use.

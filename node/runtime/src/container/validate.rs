@@ -1,4 +1,5 @@
-//! Rejects unsupported settings before anything is made: nothing in a configuration is ignored.
+//! Rejects unsupported settings before anything is created, so that no part of a configuration is
+//! silently ignored.
 
 use crate::{Failure, Stage};
 use nix::errno::Errno;

@@ -10,11 +10,11 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-/// How far the times of files may lag behind those of records. The kernel takes them from a coarse
-/// clock.
+/// How far file timestamps may lag behind record timestamps. The kernel takes file timestamps from
+/// a coarse clock.
 const FILE_CLOCK_LAG_NS: i64 = 50_000_000;
 
-/// A place in a log that stays valid through rotations and reboots: a file, and an offset in it.
+/// A position in a log that stays valid across rotations and reboots: a file, and an offset in it.
 pub type Position = (FileId, u64);
 
 /// A reader's position in the files of a log. Its methods block.
@@ -30,7 +30,7 @@ pub struct Cursor {
     /// Rotation has removed the file that was being read, and maybe later ones.
     overtaken: bool,
     buffer: Vec<u8>,
-    /// Within a line that is too long: its rest is skipped.
+    /// Whether the cursor is skipping the rest of a line that is too long.
     skipping: bool,
     /// Per stream, the number of upcoming records that are older than the tail.
     surplus: [u64; 2],
@@ -65,7 +65,7 @@ impl Cursor {
         Ok(cursor)
     }
 
-    /// The place after the last record that was returned.
+    /// Returns the position after the last record that was returned.
     pub fn position(&mut self) -> Option<Position> {
         let offset = self.files.front_mut()?.stream_position().ok()?;
         Some((self.current?, offset.saturating_sub(self.buffer.len() as u64)))
@@ -76,7 +76,8 @@ impl Cursor {
         std::mem::take(&mut self.overtaken)
     }
 
-    /// The next records; none if all that is in the files now was read.
+    /// Returns the next records. The result is empty once everything currently in the files has
+    /// been read.
     pub fn read(&mut self) -> io::Result<Vec<LogEntry>> {
         if self.files.is_empty() {
             (self.files, _) = files::after(&self.path, None)?;
@@ -113,7 +114,8 @@ impl Cursor {
                 return self.rewind_if_truncated();
             }
             if known.is_none() && newer.len() == 1 {
-                // Only the first record of the new file can tell whether any are missing.
+                // Wait until the new file has a record, because only its first record shows whether
+                // any records were missed.
                 if newer[0].metadata()?.len() == 0 {
                     return Ok(self.files[0].metadata()?.len() > self.files[0].stream_position()?);
                 }
@@ -136,7 +138,7 @@ impl Cursor {
     }
 
     /// Rewinds the current file if it was truncated, as people do with `truncate -s 0` to free disk
-    /// space. The writer appends, so it goes on at the start.
+    /// space. The writer appends, so after a truncation it continues at the start of the file.
     fn rewind_if_truncated(&mut self) -> io::Result<bool> {
         let file = &mut self.files[0];
         let truncated = file.metadata()?.len() < file.stream_position()?;
@@ -169,8 +171,9 @@ impl Cursor {
     }
 }
 
-/// Whether there were other files between these two, in a log that keeps only one. The record that
-/// causes a rotation begins the next file, and has got its time before the old file was `removed`.
+/// Whether files were missed between these two, in a log that keeps only one file. The record that
+/// triggers a rotation is the first of the next file, and got its timestamp before the old file was
+/// removed. So a later timestamp indicates a gap.
 fn has_gap(removed: &File, next: &File) -> io::Result<bool> {
     let meta = removed.metadata()?;
     let removed_ns = meta.ctime().saturating_mul(1_000_000_000).saturating_add(meta.ctime_nsec());

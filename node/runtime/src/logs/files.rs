@@ -1,7 +1,7 @@
 //! The files of one log: their names, their identity through renames, and their compression.
 //!
-//! A compressed file has the identity of its original in the gzip header, so readers keep their
-//! place.
+//! A compressed file stores the id of its original in the gzip header, so that readers keep their
+//! position.
 
 use flate2::write::GzEncoder;
 use flate2::{Compression, GzBuilder};
@@ -22,8 +22,8 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const ID_FIELD: [u8; 4] = [b'S', b'h', 16, 0];
 const ID_OFFSET: u64 = 16;
 
-/// Identifies a log file by its inode's number and generation. The number alone is reused at the
-/// next rotation.
+/// Identifies a log file by its inode number and generation. The inode number alone is not enough,
+/// because it is reused at the next rotation.
 pub(super) type FileId = [u8; 16];
 
 pub(super) fn identity(file: &File) -> io::Result<FileId> {
@@ -62,8 +62,8 @@ pub(super) fn unpack(file: &mut File, log: &Path) -> io::Result<()> {
     file.rewind()
 }
 
-/// The files of the log that are newer than the file `known`, oldest first; and that file, if it is
-/// still there.
+/// Returns the log's files that are newer than the file `known`, oldest first. Also returns `known`
+/// itself, if it still exists.
 pub(super) fn after(
     log: &Path,
     known: Option<FileId>,
@@ -84,7 +84,7 @@ pub(super) fn after(
         if Some(id) == known {
             return Ok((files, Some(file)));
         }
-        // A file that was renamed while we look is met a second time under its new name.
+        // A file that is renamed during this scan is seen a second time under its new name.
         if !ids.contains(&id) {
             ids.push(id);
             files.push_front(file);
@@ -93,7 +93,7 @@ pub(super) fn after(
     Ok((files, None))
 }
 
-/// Drops the oldest of `count` files, and gives each other one the next number.
+/// Deletes the oldest of `count` files, and increments the number of each other file.
 pub(super) fn shift(log: &Path, count: u32) -> io::Result<()> {
     let oldest = count.min(OLDER_FILES_MAX) - 1;
     for index in (0..=oldest).rev() {
@@ -117,8 +117,8 @@ fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Compresses the file `.1` in small steps, because the shim's only thread also keeps the fencing
-/// deadline.
+/// Compresses the file `.1` in small steps, because the shim's only thread must also enforce the
+/// fencing deadline.
 #[derive(Debug)]
 pub(super) struct Packer {
     plain: File,

@@ -11,7 +11,7 @@ use std::fmt::Write as _;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum StreamKind {
-    /// Standard output; with a terminal, everything.
+    /// Standard output. With a terminal, this is all output.
     Stdout,
     Stderr,
 }

@@ -17,8 +17,8 @@ pub use format::{LogEntry, StreamKind};
 pub use reader::{LogError, LogOptions, LogStream, read_logs};
 pub(crate) use writer::LogWriter;
 
-/// Bytes of output after which a line without an end is written as a record of its own: 16 KiB, as
-/// docker has it.
+/// The length at which an unterminated line is written as a record of its own: 16 KiB, as in
+/// Docker.
 pub const PARTIAL_LINE_BYTES: usize = 16 << 10;
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use tokio::sync::watch;
 
-/// The line that a reader gets where rotation has overtaken it.
+/// The line that a reader gets in place of records that rotation removed before they were read.
 pub(super) const GAP_NOTICE: &str =
     "shoal: lines may be missing here, because the log was rotated faster than it was read\n";
 
@@ -76,7 +76,7 @@ pub struct LogStream {
     ended: watch::Receiver<bool>,
     /// `ended` was already true when the last read began, so no data will follow that read.
     last_pass: bool,
-    /// Per stream, the time of a long line that has been shown in part.
+    /// For each stream, the timestamp of a long line that has been returned only in part.
     unfinished: [Option<Timestamp>; 2],
 }
 
@@ -85,8 +85,8 @@ enum State {
     Idle(Cursor),
     Waiting(Cursor),
     Over,
-    /// This variant must be last, as serde numbers variants after a skipped one differently in each
-    /// direction.
+    /// This variant must be last, because serde numbers the variants after a skipped one
+    /// differently when serializing and deserializing.
     #[serde(skip)]
     Reading(JoinHandle<(Cursor, io::Result<Vec<LogEntry>>)>),
 }
@@ -95,8 +95,8 @@ fn already_ended() -> watch::Receiver<bool> {
     watch::channel(true).1
 }
 
-/// Opens the log whose newest file is `path`. `ended` says when the container is over and nothing
-/// will be added; it only matters with `follow`. A log without files is empty.
+/// Opens the log whose newest file is `path`. `ended` signals that the container has exited and
+/// nothing more will be written; it only matters with `follow`. A log without files is empty.
 ///
 /// # Errors
 /// When changes can't be watched. Errors of reading come from [`LogStream::next`].
@@ -106,7 +106,7 @@ pub fn read_logs(
     ended: watch::Receiver<bool>,
 ) -> Result<LogStream, LogError> {
     let watch = if options.follow {
-        // Watched before the first read, so that no change falls between.
+        // The watch starts before the first read, so that no change is missed in between.
         Some(
             watch_directory(path)
                 .map_err(|source| LogError::Watch { path: path.to_owned(), source })?,
@@ -165,8 +165,8 @@ impl LogStream {
         }
     }
 
-    /// A deserialized stream assumes that its container has ended. After this call, the returned
-    /// sender says whether it has.
+    /// A deserialized stream assumes that its container has exited. After this call, the caller
+    /// signals the exit through the returned sender instead.
     pub fn resume(&mut self) -> watch::Sender<bool> {
         let sender = watch::Sender::new(false);
         self.ended = sender.subscribe();

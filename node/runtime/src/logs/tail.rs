@@ -11,15 +11,16 @@ use std::os::unix::fs::FileExt as _;
 /// Bytes read at once: 64 KiB.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
-/// Maximum bytes of one record; a longer line is damage and is skipped. 1 MiB: a full partial line
-/// escapes to 96 KiB, the rest is for attributes.
+/// Maximum size of one record: 1 MiB. A longer line counts as damaged, and is skipped. A full-size
+/// partial line takes up to 96 KiB when escaped, and the rest is for attributes.
 pub(super) const RECORD_BYTES_MAX: usize = 1 << 20;
 
-/// How much of the other stream is searched for an earlier piece of a line: 1 MiB.
+/// How many bytes of the other stream's records are scanned when looking for an earlier part of a
+/// line: 1 MiB.
 const GAP_BYTES_MAX: usize = 1 << 20;
 
-/// Keeps the files that hold the last `lines` lines and positions the first. Returns how many
-/// records of each stream must be skipped from there.
+/// Keeps only the files that contain the last `lines` lines, and seeks to the right offset in the
+/// first of them. Returns how many records of each stream must be skipped from there.
 pub(super) fn seek(
     log: &std::path::Path,
     files: &mut VecDeque<File>,
@@ -29,7 +30,8 @@ pub(super) fn seek(
         return Ok([0; 2]);
     };
     let mut start = if lines == 0 { (files.len() - 1, newest.metadata()?.len()) } else { (0, 0) };
-    // Per stream, the time of the earliest line taken, as long as it may have earlier pieces.
+    // For each stream, the timestamp of the earliest line found so far, as long as that line may
+    // have earlier parts.
     let mut open: [Option<Timestamp>; 2] = [None; 2];
     let mut passed = [0; 2];
     let mut surplus = [0; 2];

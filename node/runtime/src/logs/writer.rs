@@ -1,7 +1,7 @@
 //! The writer: cuts output into lines, encodes them, and starts new files. Lives in the shim.
 //!
-//! It never fails the container: when the disk refuses, lines are lost and counted, and writing is
-//! tried again with the next output.
+//! Logging never makes the container fail. If a write fails, the lines are dropped and counted, and
+//! writing is tried again with the next output.
 
 use super::files::{self, Packer};
 use super::format::encode;
@@ -16,11 +16,11 @@ use std::path::{Path, PathBuf};
 /// Encoded bytes that are collected before a write: 64 KiB.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// Output that has not ended its line yet.
+/// Buffered output whose line is not complete yet.
 #[derive(Debug, Default)]
 struct Pending {
     bytes: Vec<u8>,
-    /// The time of the first piece, while pieces of one long line are written.
+    /// While a long line is being written in parts, the timestamp of its first part.
     partial_since: Option<Timestamp>,
 }
 
@@ -79,7 +79,7 @@ impl LogWriter {
         Ok(Self { target, stdout: Pending::default(), stderr: Pending::default() })
     }
 
-    /// Takes output as it was read at `now`.
+    /// Logs `data`, which was read from the container at `now`.
     pub(crate) fn write(&mut self, stream: StreamKind, data: &[u8], now: Timestamp) {
         let Some(target) = &mut self.target else {
             return;
@@ -116,7 +116,7 @@ impl LogWriter {
         target.flush();
     }
 
-    /// Writes what is left of a line that never ended, and gives the memory back.
+    /// Writes the rest of an unterminated line, and frees its buffer.
     pub(crate) fn end(&mut self, stream: StreamKind, now: Timestamp) {
         let pending = match stream {
             StreamKind::Stdout => &mut self.stdout,
@@ -131,7 +131,7 @@ impl LogWriter {
         }
     }
 
-    /// Encoded bytes that the disk refused since the log was opened.
+    /// The number of encoded bytes that could not be written since the log was opened.
     #[cfg(test)]
     pub(crate) fn lost_bytes(&self) -> u64 {
         self.target.as_ref().map_or(0, |target| target.lost_bytes)
@@ -180,14 +180,15 @@ impl Target {
         self.packer.take_if(|packer| !packer.step(&self.path, bytes).unwrap_or(false));
     }
 
-    /// Appends the batch as far as the disk lets; returns how many bytes of it are in the file.
+    /// Appends as much of the batch as possible, and returns how many of its bytes were written.
     fn append(&mut self) -> u64 {
         if self.file.is_none() && self.reopen().is_err() {
             return 0;
         }
         let Some(file) = &mut self.file else { return 0 };
         if self.torn {
-            // A record that was cut off ends here, so that only that one is unreadable.
+            // A newline terminates the partially written record, so that only that record is
+            // unreadable.
             match file.write_all(b"\n") {
                 Ok(()) => {
                     self.torn = false;
@@ -208,8 +209,8 @@ impl Target {
         (self.batch.len() - rest.len()) as u64
     }
 
-    /// Shifts `.1` to `.2` and so on and starts an empty file. When a rename fails, the old file is
-    /// written on.
+    /// Renames `.1` to `.2` and so on, and starts an empty file. If a rename fails, writing
+    /// continues in the old file.
     fn rotate(&mut self) {
         self.packer = None;
         if files::shift(&self.path, self.max_files).is_err() {

@@ -1,4 +1,5 @@
-//! The bytes that running shims speak. Add samples; never change one.
+//! Samples of the wire format that running shims use. Add samples, but never change an existing
+//! one.
 
 use super::*;
 use crate::Stage;

@@ -1,9 +1,9 @@
 //! Confines a helper process of the node that handles hostile input, such as the proxy, restic or
 //! `btrfs receive`.
 //!
-//! A [`Sandbox`] lists restrictions, and takes away only what it lists. All that needs memory is
-//! prepared while it is built. Entering it only makes system calls, so a child may do that between
-//! its fork and its program.
+//! A [`Sandbox`] is a list of restrictions, and applies only those that it lists. All allocation
+//! happens while it is built. Entering it only makes system calls, so a child process can do that
+//! between fork and exec.
 //!
 //! Containers don't use this module. Their confinement follows the OCI specification.
 
@@ -48,7 +48,7 @@ pub struct Sandbox {
     filters: Vec<Filter>,
 }
 
-/// The files that a process sees.
+/// The process's view of the file system.
 #[derive(Default)]
 enum View {
     #[default]
@@ -57,7 +57,7 @@ enum View {
     Own(Root),
 }
 
-/// Why a sandbox was not entered. Making one allocates nothing.
+/// Why a sandbox could not be entered. Creating this error does not allocate.
 enum EnterError<'a> {
     System(io::Error),
     Root(RootError<'a>),
@@ -70,13 +70,13 @@ impl Sandbox {
         Self::default()
     }
 
-    /// Shows the process only the files of `root`, in a mount namespace of its own.
+    /// Restricts the process to the files of `root`, in a mount namespace of its own.
     pub fn root(self, root: Root) -> Self {
         Self { view: View::Own(root), ..self }
     }
 
-    /// Shows the process only its working directory. A process that keeps `CAP_SYS_CHROOT` could
-    /// leave it.
+    /// Chroots the process into its working directory. A process that keeps `CAP_SYS_CHROOT` could
+    /// escape.
     pub fn root_in_working_directory(self) -> Self {
         Self { view: View::WorkingDirectory, ..self }
     }
@@ -98,7 +98,7 @@ impl Sandbox {
         self
     }
 
-    /// Leaves only these capabilities to the programs that the process executes.
+    /// Limits the programs that the process executes to these capabilities.
     pub fn capabilities(self, kept: &[Capability]) -> Self {
         let kept = kept.iter().copied().collect();
         Self { capabilities: Some(capabilities::bits(Some(&kept))), ..self }
@@ -110,8 +110,8 @@ impl Sandbox {
         Self { user_id: Some(id), ..self }
     }
 
-    /// Passes only the standard streams to the program. Whoever started the daemon may have left
-    /// any file open.
+    /// Passes only the standard streams to the program. The process that started the daemon may
+    /// have left any file open.
     pub fn without_inherited_files(self) -> Self {
         Self { closes_inherited_files: true, ..self }
     }
@@ -133,8 +133,8 @@ impl Sandbox {
     /// the whole process.
     ///
     /// # Errors
-    /// A restriction could not be applied. Others may be in force, so the thread must not go on
-    /// with its work.
+    /// A restriction could not be applied. The thread is then only partly confined, and must not
+    /// continue its work.
     pub fn enter(&self) -> io::Result<()> {
         self.apply().map_err(|err| match err {
             EnterError::System(err) => err,

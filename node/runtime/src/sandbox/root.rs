@@ -12,8 +12,8 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The new root is put together on top of this directory, which every machine has and no bind comes
-/// from.
+/// The new root is assembled on top of this directory, which exists on every machine and is never
+/// the source of a bind mount.
 const STAGING_DIRECTORY: &CStr = c"/sys";
 const NONE: Option<&CStr> = None;
 const TMPFS: Option<&CStr> = Some(c"tmpfs");
@@ -36,20 +36,20 @@ pub struct Bind {
 }
 
 impl Bind {
-    /// Shows `from` at the path `to` inside, for reading.
+    /// Bind-mounts `from` read-only at the path `to` inside the sandbox.
     pub fn new(from: impl Into<PathBuf>, to: &str) -> Self {
         let flags = MsFlags::MS_NODEV | MsFlags::MS_RDONLY;
         Self { from: from.into(), to: to.into(), flags, pinned: Vec::new() }
     }
 
-    /// Says whether the process may write there.
+    /// Sets whether the process may write to the bind mount.
     pub fn writable(mut self, is_writable: bool) -> Self {
         self.flags.set(MsFlags::MS_RDONLY, !is_writable);
         self
     }
 
-    /// Keeps symbolic links in the bind mount from being followed, as is needed if a task or a
-    /// repository has made the links.
+    /// Keeps symbolic links in the bind mount from being followed. This is needed if the links were
+    /// created by a task or came from a repository.
     pub fn without_symlinks(self) -> Self {
         Self { flags: self.flags | MS_NOSYMFOLLOW, ..self }
     }
@@ -65,8 +65,8 @@ impl Bind {
     }
 }
 
-/// The files that a sandbox sees. It starts empty: without `/proc`, whose links lead to other
-/// roots, and without devices.
+/// The files that a sandbox sees. It starts empty, with no devices and no `/proc`, whose links
+/// would lead to other processes' roots.
 #[derive(Default)]
 pub struct Root {
     steps: Vec<Step>,
@@ -96,10 +96,10 @@ enum Step {
     },
 }
 
-/// Why a root was not entered. Making one allocates nothing.
+/// Why a root could not be entered. Creating this error does not allocate.
 pub(super) struct RootError<'a> {
     pub(super) errno: Errno,
-    /// The path of the host, if a bind has failed.
+    /// The host path, if a bind mount has failed.
     from: Option<&'a CStr>,
 }
 
@@ -109,7 +109,7 @@ impl Root {
         Self::default()
     }
 
-    /// Adds a path of the host. This looks at that path, so it may block.
+    /// Adds a bind mount of a host path. This accesses the path, so it may block.
     ///
     /// # Errors
     /// The path does not exist, or has a zero byte.
@@ -168,7 +168,7 @@ impl Root {
         ]);
     }
 
-    /// Adds the directories above `path`, and returns it relative to the root.
+    /// Adds the parent directories of `path`, and returns `path` relative to the new root.
     fn place(&mut self, path: &Path) -> io::Result<CString> {
         let parents = path.ancestors().skip(1).filter(|parent| parent.file_name().is_some());
         for parent in Vec::from_iter(parents).into_iter().rev() {
@@ -196,8 +196,9 @@ impl Root {
 
     /// Makes the mount of the working directory read-only.
     ///
-    /// The kernel refuses that while a file there is open for writing. A child that another thread
-    /// has forked meanwhile holds a copy of such a descriptor until it executes its program.
+    /// The kernel refuses that while a file on the mount is open for writing. A child that another
+    /// thread has forked in the meantime holds a copy of such a descriptor until it executes its
+    /// program.
     fn seal(&self) -> nix::Result<()> {
         let has_devices = self.steps.iter().any(|step| matches!(step, Step::Device { .. }));
         let mut flags = REMOUNT | MsFlags::MS_RDONLY;
@@ -240,8 +241,9 @@ impl Step {
                 let bind =
                     |from: &CStr, to: &CStr| mount(Some(from), to, NONE, MsFlags::MS_BIND, NONE);
                 bind(from, to)?;
-                // A mount point can't be renamed or removed. A second bind hides these mounts,
-                // because kernels before 5.18 refuse to clone data from one mount to another.
+                // Entries are pinned by mounting over them, since a mount point can't be renamed or
+                // removed. A second bind mount then hides these mounts, because kernels before 5.18
+                // refuse to clone data from one mount to another.
                 if !pinned.is_empty() {
                     pinned.iter().try_for_each(|entry| bind(entry, entry))?;
                     bind(from, to)?;

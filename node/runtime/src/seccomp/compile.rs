@@ -1,4 +1,5 @@
-//! From an OCI profile to the BPF program that the kernel runs before every system call.
+//! Compiles an OCI seccomp profile into the BPF program that the kernel runs before every system
+//! call.
 
 use super::numbers::{self, ARM_PRIVATE_BASE, X32_BIT};
 use libc::sock_filter;
@@ -8,7 +9,7 @@ use oci_spec::runtime::{
     LinuxSeccompOperator,
 };
 
-/// Instructions that the kernel accepts in one filter.
+/// Maximum number of instructions that the kernel accepts in one filter.
 const INSTRUCTIONS_MAX: usize = 4096;
 
 /// The maximum number of arguments of a system call.
@@ -98,7 +99,8 @@ fn compile_for(native: Arch, profile: &LinuxSeccomp) -> Result<Program, SeccompE
     let rules = rules(profile)?;
     let mut code = vec![statement(LOAD, OFFSET_ARCH)];
     if native == Arch::ScmpArchX86_64 {
-        // x32 shares the architecture word with x86_64: one tree holds both ranges of numbers.
+        // x32 has the same architecture value as x86_64, so one search tree covers both ranges of
+        // system call numbers.
         let mut bounds = intervals(0, &numbered(&rules, numbers::x86_64), default);
         let x32 = arches.contains(&Arch::ScmpArchX32).then(|| numbered(&rules, numbers::x32));
         bounds.extend(intervals(X32_BIT, &x32.unwrap_or_default(), default));
@@ -160,8 +162,8 @@ fn rules(profile: &LinuxSeccomp) -> Result<Vec<(&[String], Rule)>, SeccompError>
     Ok(rules)
 }
 
-/// The rules by number, and then in the profile's order. Names that the architecture lacks are
-/// skipped, as libseccomp does.
+/// Returns the rules sorted by system call number, and then in the profile's order. Names that the
+/// architecture lacks are skipped, as libseccomp does.
 fn numbered<'a>(
     rules: &'a [(&[String], Rule)],
     number: fn(&str) -> Option<u32>,
@@ -187,8 +189,8 @@ fn comparison(arg: &LinuxSeccompArg) -> Result<Comparison, SeccompError> {
     })
 }
 
-/// First number of each range with its seccomp action, in order, beginning at `first`; neighbours
-/// differ.
+/// Returns the first number of each range with its seccomp action, in ascending order starting at
+/// `first`. Adjacent ranges have different actions.
 fn intervals(first: u32, rules: &[(u32, &Rule)], default: u32) -> Vec<(u32, RangeAction)> {
     let gap = RangeAction::Always(default);
     let mut bounds = vec![(first, gap.clone())];
@@ -237,8 +239,8 @@ fn section(code: &mut Vec<sock_filter>, arch: u32, bounds: &[(u32, RangeAction)]
     code.extend(body);
 }
 
-/// Code that returns the seccomp action for the number in the accumulator; it never falls off its
-/// end.
+/// Generates code that returns the seccomp action for the system call number in the accumulator.
+/// Every path through the code ends in a return.
 fn search(bounds: &[(u32, RangeAction)]) -> Vec<sock_filter> {
     if let [(_, verdict)] = bounds {
         return verdict_code(verdict);
@@ -283,7 +285,7 @@ fn verdict_code(verdict: &RangeAction) -> Vec<sock_filter> {
     code
 }
 
-/// An instruction of a comparison whose targets are not numbers yet.
+/// An instruction of a comparison whose jump targets are not resolved to offsets yet.
 enum Step {
     Plain(sock_filter),
     Jump { code: u16, value: u32, yes: Target, no: Target },
@@ -300,7 +302,8 @@ enum Target {
 
 impl Step {
     fn place(self, to_pass: usize, to_fail: usize) -> sock_filter {
-        // A rule has at most 6 comparisons of 6 steps: every distance fits into a byte.
+        // A rule has at most 6 comparisons of 6 steps each, so every jump distance fits into a
+        // byte.
         let distance = |target| match target {
             Target::Next => 0,
             Target::Pass => to_pass as u8,

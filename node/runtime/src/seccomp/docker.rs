@@ -21,8 +21,8 @@ fn refused(reason: impl ToString) -> ProfileError {
     ProfileError(reason.to_string())
 }
 
-/// A profile. It is read in Docker's form and written in OCI's, which lacks the fields that are
-/// skipped.
+/// A seccomp profile. It is deserialized from Docker's format and serialized to OCI's. Fields that
+/// OCI lacks are skipped when serializing.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Profile {
@@ -77,13 +77,14 @@ struct Conditions {
     min_kernel: String,
 }
 
-/// The filter that `text` describes for a container with `caps` on this machine. An empty profile
-/// has none.
+/// Returns the filter that the profile `text` describes for a container with `caps` on this
+/// machine, or `None` for an empty profile.
 ///
 /// # Errors
 /// When it is malformed, or needs something that the compiler lacks.
 pub fn read_profile(text: &str, caps: &[Capability]) -> Result<Option<LinuxSeccomp>, ProfileError> {
-    // Keys match in any case, as in Docker: a rule must not get lost over its spelling.
+    // Keys are matched case-insensitively, as in Docker, so that no rule is silently lost because
+    // of its capitalization.
     let document: serde_json::Value = serde_json::from_slice(text.as_bytes()).map_err(refused)?;
     // Only `{}` is empty. A document with only unknown keys must be an error, not a container
     // without a filter.

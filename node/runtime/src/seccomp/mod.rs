@@ -1,8 +1,8 @@
-//! Seccomp: docker's default profile as a table of ours, and a compiler from OCI profiles to BPF.
+//! Seccomp: a built-in table of Docker's default profile, and a compiler from OCI profiles to BPF.
 //!
-//! The compiler makes a binary search over ranges of numbers, not a list of comparisons: the kernel
-//! runs a filter once per system call number when it is loaded, so that a short path makes both
-//! loading and calling cheap.
+//! The compiler generates a binary search over ranges of system call numbers, and not a list of
+//! comparisons. The kernel evaluates a filter once for every system call number when loading it, so
+//! a short path makes both loading and calling cheap.
 
 mod always;
 mod compile;
@@ -20,7 +20,7 @@ use oci_spec::runtime::{
     LinuxSeccompOperator, LinuxSyscall,
 };
 
-/// System calls that a capability opens.
+/// The system calls that are allowed if the container has the given capability.
 const BY_CAPABILITY: &[(Capability, &[&str])] = &[
     (Capability::DacReadSearch, &["open_by_handle_at"]),
     (
@@ -89,8 +89,9 @@ const ARM_ONLY: &[&str] = &[
     "sync_file_range2",
 ];
 
-/// Execution domains that `personality` may set: Linux, its 16-bit-uid form, either without address
-/// randomisation of 32-bit programs, and the question for the present one.
+/// The arguments that `personality` may be called with: Linux and its 16-bit-uid form, either
+/// without address randomisation of 32-bit programs, and the value that queries the current
+/// personality.
 const PERSONALITIES: [u64; 5] = [0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 /// Flags of `clone` that make namespaces: refused without CAP_SYS_ADMIN.
@@ -100,9 +101,9 @@ const CLONE_NAMESPACE_FLAGS: u64 = 0x7e02_0000;
 pub fn default_profile(caps: &[Capability]) -> LinuxSeccomp {
     let mut syscalls =
         vec![allow(always::ALWAYS.iter().copied().chain(native_only().iter().copied()), None)];
-    // AF_VSOCK (40) reaches the hypervisor and AF_ALG (38) the kernel's ciphers: every other family
-    // is allowed. No rule may say "greater than": the filter compares 64 bits, and the kernel
-    // ignores the upper 32.
+    // `AF_VSOCK` (40), which reaches the hypervisor, and `AF_ALG` (38), which reaches the kernel's
+    // ciphers, are denied. Every other family is allowed. No rule may use "greater than", because
+    // the filter compares 64 bits while the kernel ignores the upper 32.
     syscalls.push(allow(["socket"], Some(arg(LinuxSeccompOperator::ScmpCmpLt, 38))));
     for family in [39, 41, 42, 43, 44, 45] {
         syscalls.push(allow(["socket"], Some(arg(LinuxSeccompOperator::ScmpCmpEq, family))));
@@ -116,8 +117,8 @@ pub fn default_profile(caps: &[Capability]) -> LinuxSeccomp {
     if !caps.contains(&Capability::SysAdmin) {
         let flags = arg(LinuxSeccompOperator::ScmpCmpMaskedEq, CLONE_NAMESPACE_FLAGS);
         syscalls.push(allow(["clone"], Some(flags)));
-        // A filter can't look into the structure that clone3 points to. ENOSYS makes the C library
-        // fall back.
+        // A filter can't inspect the structure that `clone3` takes by pointer. Returning `ENOSYS`
+        // makes the C library fall back to `clone`.
         let mut clone3 = LinuxSyscall::default();
         clone3
             .set_names(vec!["clone3".to_owned()])

@@ -1,4 +1,4 @@
-//! A filter for a process of Shoal's own.
+//! Seccomp filters for Shoal's own helper processes.
 
 use super::compile::{Program, compile, load};
 use oci_spec::runtime::{
@@ -25,19 +25,19 @@ impl Filter {
     /// one entry hold.
     ///
     /// # Errors
-    /// When it is too long.
+    /// The filter is too long.
     pub fn allowing(always: &[&str], conditional: &[(&str, &[Condition])]) -> io::Result<Self> {
         let always = always.iter().map(|name| (*name, &[] as &[Condition]));
         let calls: Vec<_> = always.chain(conditional.iter().copied()).collect();
         build(&calls, LinuxSeccompAction::ScmpActAllow, LinuxSeccompAction::ScmpActErrno)
     }
 
-    /// Refuses the system calls in `calls` if all conditions of one entry hold, whatever other
-    /// filters allow. It must be loaded before a filter of [`Self::allowing`], which leaves no way
-    /// to add another.
+    /// Denies each system call in `calls` if all conditions of one of its entries hold, whatever
+    /// other filters allow. It must be loaded before a filter from [`Self::allowing`], after which
+    /// no further filter can be added.
     ///
     /// # Errors
-    /// When it is too long.
+    /// The filter is too long.
     pub fn refusing(calls: &[(&str, &[Condition])]) -> io::Result<Self> {
         build(calls, LinuxSeccompAction::ScmpActErrno, LinuxSeccompAction::ScmpActAllow)
     }

@@ -1,4 +1,4 @@
-//! Clients of the shim: requests and answers, or raw data once attached.
+//! The shim's client connections. They carry requests and responses, or raw data once attached.
 
 use crate::logs::StreamKind;
 use crate::proto::{self, Request, Response};
@@ -9,16 +9,16 @@ use std::io::{self, IoSlice, Read as _, Write as _};
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 
-/// Output that is held for one attached client before the container's output is left in its pipe:
-/// 256 KiB. The container then waits for the client, however long it reads nothing: output must not
-/// get lost.
+/// Maximum output that is buffered for one attached client: 256 KiB. Beyond that, the shim stops
+/// reading the container's pipe. The container then blocks until the client reads, however long
+/// that takes, because output must not be lost.
 const OUTPUT_BYTES_MAX: usize = 256 << 10;
 
 /// Bytes read from a client at once: 16 KiB.
 const READ_BYTES: usize = 16 << 10;
 
-/// Input of an attached client that is held while the container does not read: two full data
-/// frames, so that one is always complete.
+/// Maximum input from an attached client that is buffered while the container is not reading. It
+/// fits two full data frames, so that a full buffer always contains a complete frame.
 const INPUT_BYTES_MAX: usize = 2 * (proto::DATA_BYTES_MAX + proto::DATA_HEADER_BYTES);
 
 /// The purpose of a connection.
@@ -46,7 +46,7 @@ pub(super) struct Connection {
     output: Vec<u8>,
     /// Whether the connection is closed once everything is sent.
     pub(super) closing: bool,
-    /// The client sends nothing more.
+    /// Whether the client has finished sending.
     pub(super) input_ended: bool,
 }
 
@@ -71,7 +71,8 @@ impl Connection {
         !self.output.is_empty()
     }
 
-    /// Whether more may be read: an attached client's input waits for the container.
+    /// Whether more may be read from the client. Reading pauses while an attached client's input is
+    /// waiting for the container.
     pub(super) fn wants_read(&self) -> bool {
         let bound = match self.role {
             Role::Attached { .. } => INPUT_BYTES_MAX,
@@ -115,8 +116,8 @@ impl Connection {
         proto::take_frame(&mut self.input)
     }
 
-    /// Input of an attached client: the bytes that may be written to the container now, and whether
-    /// it is the end.
+    /// Returns an attached client's next input: the bytes that may be written to the container now,
+    /// or the end of the input.
     pub(super) fn stdin(&mut self) -> Result<Stdin<'_>, proto::FrameError> {
         match proto::data_frame(&self.input)? {
             None => Ok(Stdin::Nothing),
@@ -129,8 +130,8 @@ impl Connection {
         }
     }
 
-    /// `count` bytes of the present input frame were written to the container; the rest stays a
-    /// frame.
+    /// Removes `count` bytes, which were written to the container, from the current input frame.
+    /// The rest remains a valid frame.
     pub(super) fn consume_stdin(&mut self, count: usize) {
         let Ok(Some((kind, end))) = proto::data_frame(&self.input) else {
             return;
@@ -150,7 +151,8 @@ impl Connection {
     pub(super) fn respond(&mut self, response: &Response) {
         match proto::frame(response) {
             Ok(frame) => self.output.extend_from_slice(&frame),
-            // Our own answers are small; one that can't be encoded ends the connection.
+            // The shim's responses are small. If one can't be encoded anyway, the connection is
+            // closed.
             Err(_) => self.closing = true,
         }
     }
@@ -226,11 +228,11 @@ impl Connection {
         alive
     }
 
-    /// Enlarges the socket's buffer for all pending output, which the kernel keeps for the client
-    /// after the shim exits.
+    /// Enlarges the socket's send buffer to fit all pending output, so that the kernel keeps it for
+    /// the client after the shim exits.
     pub(super) fn hand_over(&self) {
-        // The size is doubled, because the kernel counts each piece of output with an overhead,
-        // which is less than the piece.
+        // The size is doubled to allow for the kernel's overhead on each chunk of output, which is
+        // smaller than the chunk itself.
         let space = 2 * (self.output.len() + OUTPUT_BYTES_MAX);
         // Only a privileged process may exceed the machine's limit. If the buffer stays smaller,
         // the shim waits for the client.
@@ -248,7 +250,8 @@ pub(super) enum Stdin<'a> {
     End,
 }
 
-/// Whether the peer of a connection is our own user: no other user may control a container.
+/// Whether the peer of a connection runs as the same user as the shim. No other user may control a
+/// container.
 pub(super) fn is_own_user(stream: &UnixStream) -> Result<bool, Errno> {
     let peer = nix::sys::socket::getsockopt(stream, nix::sys::socket::sockopt::PeerCredentials)?;
     Ok(peer.uid() == nix::unistd::geteuid().as_raw())

@@ -1,4 +1,4 @@
-//! Exec'ed processes: made by the shim, their streams belong to the client.
+//! Exec'ed processes. The shim creates them, and passes their streams to the client.
 
 use super::connection::Role;
 use super::setup::{cgroup_failure, not_in_proc, set_oom_score};
@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use std::os::fd::AsFd as _;
 
-/// Exec'ed processes at the same time in one container.
+/// Maximum number of concurrent exec'ed processes in one container.
 const EXECS_MAX: usize = 256;
 
 impl Shim {
@@ -160,7 +160,8 @@ impl Shim {
             return;
         }
         let exec = self.execs.swap_remove(at);
-        // A program whose supervisor was killed must not run on. Usually it has ended already.
+        // A program whose supervisor was killed must not keep running. Usually it has exited
+        // already.
         container::pidfd_send_signal(exec.pidfd.as_fd(), libc::SIGKILL).ok();
         let response = match exec.failure {
             Some(failure) => Response::Failed(failure),
@@ -170,8 +171,8 @@ impl Shim {
     }
 
     /// Sends `SIGCONT` to the supervisors of all execs. A container can stop a supervisor, which
-    /// would then never report its program's end. The shim notices a stop, because it raises
-    /// `SIGCHLD` too.
+    /// would then never report its program's exit. The shim notices this, because a stopped child
+    /// also raises `SIGCHLD`.
     pub(super) fn resume_supervisors(&self) {
         for exec in &self.execs {
             // The id is that of an unreaped child, so no other process can have it.

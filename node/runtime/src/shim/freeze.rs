@@ -1,14 +1,14 @@
-//! A freeze that the shim ends automatically: at its limit, when its client goes away, and before
-//! any signal.
+//! A freeze that the shim ends automatically: at its time limit, when its client disconnects, and
+//! before any signal is sent to the container.
 //!
-//! Nothing here waits for the kernel, so a process that is slow to stop delays neither the limit
-//! nor a fence.
+//! Nothing here waits for the kernel, so a process that is slow to freeze delays neither the time
+//! limit nor fencing.
 
 use super::state::{Freeze, Shim};
 use crate::proto::{Phase, RefusalKind, Response};
 use std::time::{Duration, Instant};
 
-/// The pause between two looks at processes that are stopping.
+/// The interval between checks of whether all processes have frozen.
 const SETTLE_PAUSE: Duration = Duration::from_millis(1);
 
 impl Shim {

@@ -27,8 +27,8 @@ pub struct ShimArgs {
     pub bundle: PathBuf,
 }
 
-/// Runs the shim; its standard input is the first control connection. Must be called before the
-/// process has started any thread: it clones processes that go on in Rust code.
+/// Runs the shim. Its standard input is the first control connection. Must be called before the
+/// process has started any thread, because the shim's clones continue to run Rust code.
 ///
 /// The exit code is the shim's, not the container's: 0 if it exited on request or reported why
 /// there is no container; 1 if it could not even report that.
@@ -42,7 +42,7 @@ pub fn shim_main(args: ShimArgs) -> ExitCode {
             Ok(()) => ExitCode::SUCCESS,
             Err(_) => ExitCode::FAILURE,
         },
-        // There is no container, and the daemon knows why.
+        // Creating the container failed, and the daemon has been told why.
         Ok(None) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     }

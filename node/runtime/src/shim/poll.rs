@@ -1,4 +1,4 @@
-//! poll(2), and the two kinds of descriptors that turn time and signals into readable files.
+//! poll(2), and the timerfd and signalfd that let it wait for the deadline and for signals.
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -15,9 +15,9 @@ pub(super) enum PollToken {
     Signals,
     Deadline,
     Listener,
-    /// The socket of the container's first process while it is made.
+    /// The setup socket of the container's first process.
     Init,
-    /// The socket of an exec'ed process while it is made.
+    /// The setup socket of an exec'ed process.
     Exec(i32),
     Stdout,
     Stderr,
@@ -60,7 +60,7 @@ impl<'a> Watch<'a> {
     }
 }
 
-/// Blocks the signals that the loop handles, and makes them readable.
+/// Blocks the signals that the loop handles, and returns a signalfd for them.
 pub(super) fn signals() -> Result<SignalFd, Errno> {
     let mut mask = SigSet::empty();
     // A shim exits on a request over its socket. Signals from a service manager or terminal do not
@@ -72,12 +72,13 @@ pub(super) fn signals() -> Result<SignalFd, Errno> {
     SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)
 }
 
-/// The fencing deadline, by the clock that goes on while the machine sleeps.
+/// The fencing deadline, on the clock that keeps running while the machine is suspended.
 #[derive(Debug)]
 pub(super) struct Deadline {
     timer: OwnedFd,
     stop_signal: Option<i32>,
-    /// The deadline itself, while the timer waits for the earlier moment of the stop signal.
+    /// The time of the kill. It is set while the timer is armed for the stop signal, which comes
+    /// earlier.
     kill_at_ns: Option<u64>,
 }
 
@@ -91,7 +92,7 @@ impl Deadline {
         Ok(Self { timer, stop_signal, kill_at_ns: None })
     }
 
-    /// Sets the deadline, or takes it away. One that has passed fires at once.
+    /// Sets or removes the deadline. A deadline in the past fires immediately.
     pub(super) fn set(&mut self, boottime_ns: Option<u64>) -> Result<(), Errno> {
         self.kill_at_ns = boottime_ns.filter(|_| self.stop_signal.is_some());
         let Some(kill_at) = self.kill_at_ns.map(Duration::from_nanos) else {
@@ -101,7 +102,7 @@ impl Deadline {
         self.arm(u64::try_from((kill_at - fencing::grace(left)).as_nanos()).ok())
     }
 
-    /// Has the kill come after `grace` at the latest. Returns the stop signal, which is due now.
+    /// Schedules the kill for at most `grace` from now. Returns the stop signal, which is due now.
     pub(super) fn expire_within(&mut self, grace: Duration) -> Result<Option<i32>, Errno> {
         let now = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME)?);
         let latest_ns = u64::try_from(now.saturating_add(grace).as_nanos()).unwrap_or(u64::MAX);
@@ -115,8 +116,8 @@ impl Deadline {
     /// the kill is.
     pub(super) fn advance(&mut self) -> Option<i32> {
         let kill_at_ns = self.kill_at_ns.take();
-        // Setting the timer also makes it unreadable again. If that fails, the kill must not depend
-        // on it.
+        // Re-arming the timer also clears its readiness. If that fails, `None` is returned, so that
+        // the kill does not depend on the timer.
         self.arm(kill_at_ns).ok().and(kill_at_ns).and(self.stop_signal)
     }
 
@@ -126,7 +127,8 @@ impl Deadline {
     }
 
     fn arm(&self, boottime_ns: Option<u64>) -> Result<(), Errno> {
-        // Zero would disarm the timer; one nanosecond after boot has passed just as well.
+        // Zero would disarm the timer, so one nanosecond after boot is used, which is in the past
+        // too.
         let ns = boottime_ns.map_or(0, |ns| ns.max(1));
         let value = libc::itimerspec {
             it_interval: libc::timespec { tv_sec: 0, tv_nsec: 0 },

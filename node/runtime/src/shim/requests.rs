@@ -1,4 +1,5 @@
-//! Client requests. Every request is answered at once, or by an event of the loop; none waits here.
+//! Handles client requests. Each is answered immediately or from a later event in the loop, so no
+//! handler blocks.
 
 use super::connection::Role;
 use super::state::Shim;
@@ -58,7 +59,7 @@ impl Shim {
             match connection.take_request() {
                 Ok(Some(request)) => self.answer_request(id, request),
                 Ok(None) => break,
-                // The connection keeps its role: an exec or a wait on it goes on.
+                // The connection keeps its role, so an exec or a wait that is using it continues.
                 Err(FrameError::Unknown) => {
                     connection.respond(&Response::Refused(unknown_request()))
                 }
@@ -181,7 +182,7 @@ impl Shim {
             }
         }
         if let Err(error) = self.cgroup.freeze(true) {
-            // A container that is partly frozen is worse than one that runs, so it is thawed again.
+            // A partly frozen container is worse than a running one, so it is thawed again.
             self.break_freeze("the container's processes did not stop");
             drop(self.cgroup.freeze(false));
             return Err(error.into());
@@ -237,8 +238,8 @@ impl Shim {
         if self.fenced {
             return Err(refusal(RefusalKind::WrongState, "the fencing deadline has passed"));
         }
-        // The renewal is ignored if the container has lost its client: it is stopping, and its kill
-        // is due no later than the old deadline.
+        // The renewal is ignored if the container has lost its client. The container is then
+        // stopping, and will be killed no later than the old deadline.
         if self.is_abandoned {
             return Ok(Response::Done);
         }

@@ -23,26 +23,28 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// The shim should be the last to go when memory runs out: it is small, and reports what happened.
+/// The shim's OOM score. It should be killed last when memory runs out, because it is small, and
+/// reports what happened.
 const SHIM_OOM_SCORE: &str = "-999";
 
 /// Turns this process into a shim: it starts a new session, becomes a child subreaper, and makes
 /// itself non-dumpable so that its container can't inspect it.
 pub(super) fn become_shim() -> Result<(), Errno> {
-    // SAFETY: the call takes integers. Descriptors above the standard streams are the daemon's by
-    // accident.
+    // SAFETY: the call takes integers. Any descriptor above the standard streams was inherited from
+    // the daemon by accident.
     Errno::result(unsafe { libc::close_range(3, libc::c_uint::MAX, 0) })?;
     match nix::unistd::setsid() {
-        // A process that leads a group already, as when started from a shell, stays in it.
+        // `setsid` fails if the process already leads a process group, as when started from a
+        // shell. The process then stays in that group.
         Ok(_) | Err(Errno::EPERM) => {}
         Err(errno) => return Err(errno),
     }
     // Sets a readable process name, because the kernel named this process after the descriptor it
     // was executed from.
     nix::sys::prctl::set_name(c"shoal")?;
-    // Replaces the daemon's session keyring. Where the call is missing or filtered, the container
-    // lacks it too.
-    // SAFETY: a null name requests an anonymous keyring.
+    // Replaces the session keyring inherited from the daemon. If the system call is missing or
+    // filtered, the container can't use it either. SAFETY: a null name requests an anonymous
+    // keyring.
     match Errno::result(unsafe {
         libc::syscall(libc::SYS_keyctl, libc::KEYCTL_JOIN_SESSION_KEYRING, 0usize)
     }) {
@@ -161,8 +163,8 @@ fn build(bundle: Bundle) -> Result<Shim, Failure> {
         init_start_ticks: 0,
         cgroups: plan.cgroup.dirs(),
     };
-    // The record is written before any kernel object is created, so that all can be found if the
-    // shim is killed.
+    // The state record is written before any kernel object is created, so that all objects can be
+    // found if the shim is killed.
     bundle.write_state(&state, &plan.shim).map_err(|e| bundle_failure(&e))?;
     let dirs = plan.cgroup.dirs();
     let made = make(&bundle, plan, &mut state);
@@ -246,8 +248,8 @@ fn make(bundle: &Bundle, plan: Plan, state: &mut StateRecord) -> Result<Shim, Fa
     })
 }
 
-/// Kills and reaps a process that can't become the container. Its own error takes precedence,
-/// because its exit is then the cause of our failure.
+/// Kills and reaps a child whose setup can't be completed. If the child reported an error, that
+/// takes precedence over `failure`, because the child's exit is then what caused `failure`.
 fn abandon(child: &Child, failure: Failure) -> Failure {
     let mut reason = failure;
     while let Ok(Some((message, _))) = child.sync.recv() {
@@ -255,7 +257,7 @@ fn abandon(child: &Child, failure: Failure) -> Failure {
             reason = own;
         }
     }
-    // A process that is gone already is just what we want.
+    // An error is ignored: it means that the process is already gone.
     container::pidfd_send_signal(child.pidfd.as_fd(), libc::SIGKILL).ok();
     nix::sys::wait::waitpid(nix::unistd::Pid::from_raw(child.pid), None).ok();
     reason
@@ -280,8 +282,8 @@ fn listen(bundle: &Bundle) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Maps users and makes the control groups, while the process already mounts; then lets it enter
-/// them. Returns its id on the host.
+/// Writes the user id maps and creates the control groups while the child is already setting up its
+/// mounts, and then lets it enter the groups. Returns the child's pid on the host.
 fn place(child: &Child, linux: &Linux, cgroup: &Cgroup, oom_score: i32) -> Result<u32, Failure> {
     let send_failed = |errno: Errno| {
         let what = "talk to the container's first process";

@@ -49,13 +49,14 @@ pub(super) struct ExecProcess {
     pub(super) failure: Option<Failure>,
 }
 
-/// A freeze with a deadline. It is independent of a pause: the processes run when there is neither.
+/// A freeze with a deadline. It is independent of a pause: the processes run only when they are
+/// neither frozen nor paused.
 #[derive(Debug)]
 pub(super) struct Freeze {
     /// The id of the connection that asked for the freeze.
     pub(super) connection: u64,
     pub(super) until: Instant,
-    /// All processes have stopped, and the client was told.
+    /// Whether all processes have frozen, and the client has been told so.
     pub(super) is_settled: bool,
 }
 
@@ -104,7 +105,7 @@ pub(super) struct Shim {
     pub(super) starter: Option<u64>,
     /// The connection that waits for the container's removal.
     pub(super) deleter: Option<u64>,
-    /// Everything is removed; only answers are still to be sent.
+    /// Whether everything has been removed, so that only responses remain to be sent.
     pub(super) done: bool,
 }
 
@@ -157,8 +158,8 @@ impl Shim {
             let mut flags = PollFlags::empty();
             flags.set(PollFlags::POLLIN, connection.wants_read());
             flags.set(PollFlags::POLLOUT, connection.wants_write());
-            // A client whose departure stops the container is polled even with no flags, because
-            // poll(2) still reports its hang-up.
+            // If a client's disconnect stops the container, its connection is polled even with no
+            // event flags, because poll(2) still reports a hang-up.
             if !flags.is_empty() || self.ends_with(connection) {
                 watch.add(PollToken::Connection(*id), connection.fd(), flags);
             }
@@ -198,7 +199,7 @@ impl Shim {
     }
 
     fn accept(&mut self) {
-        // A connection that breaks at once only concerns its client.
+        // A failed `accept` affects only that client.
         let Ok((stream, _)) = self.listener.accept() else {
             return;
         };
@@ -255,7 +256,7 @@ impl Shim {
         }
     }
 
-    /// Passes input of attached clients on, as far as the container takes it.
+    /// Forwards input from attached clients, as much as the container accepts.
     fn feed_stdin(&mut self) {
         let mut ended = false;
         let mut broken = Vec::new();
@@ -407,7 +408,7 @@ impl Shim {
             at: wall_clock(),
         };
         // A failure to write the exit record is ignored, so that waiting clients learn of the exit
-        // even on a full disk. A later daemon then finds the container lost.
+        // even on a full disk. A later daemon then considers the container lost.
         drop(self.bundle.write_exit(exit, oom_killed.then_some(kills)));
         // Groups that can't be removed are retried at deletion, which reports the error.
         drop(remains);
@@ -448,8 +449,8 @@ impl Shim {
         self.done = true;
     }
 
-    /// Reads what the dead container left in its pipes. A process that left the container may hold
-    /// a pipe open for ever: only what is there now counts.
+    /// Reads the output that the exited container left in its pipes. Only data that is already
+    /// there is read, because a process outside the container may hold a pipe open forever.
     fn drain(&mut self) {
         let mut buffer = vec![0; READ_BYTES];
         for kind in [StreamKind::Stdout, StreamKind::Stderr] {
@@ -465,9 +466,9 @@ impl Shim {
         self.streams.end_input();
     }
 
-    /// The deadline was not renewed: the container gets its stop signal, and then the kill,
-    /// whatever the daemon does. A renewal after the signal comes too late, because a program that
-    /// has begun to stop may never serve again.
+    /// Fences the container because its deadline was not renewed: it gets its stop signal and is
+    /// then killed, whatever the daemon does. A renewal after the signal is too late, because a
+    /// program that has begun to stop may never serve again.
     fn fence(&mut self) {
         // The timer is checked again, because a renewal may have been handled earlier in this round
         // of the loop.
@@ -481,7 +482,7 @@ impl Shim {
         self.fenced = !self.is_abandoned;
         self.break_freeze("the container was fenced");
         match stop_signal {
-            // The kill follows even if this fails.
+            // The container is killed later even if sending the signal fails.
             Some(signal) => {
                 container::pidfd_send_signal(self.init_pidfd.as_fd(), signal).ok();
             }
@@ -495,8 +496,8 @@ impl Shim {
         self.unattended_grace.is_some() && matches!(connection.role, Role::Attached { .. })
     }
 
-    /// Stops a container that may run only while a client is attached, once none is. The shim does
-    /// this itself, because the daemon may have died.
+    /// Stops the container if it may run only while a client is attached, and no client is attached
+    /// any more. The shim does this itself, because the daemon may have died.
     fn stop_if_unattended(&mut self) {
         let Some(grace) = self.unattended_grace else { return };
         let runs = matches!(self.phase, Phase::Running | Phase::Paused);
@@ -512,18 +513,18 @@ impl Shim {
                 // `SIGTERM`, but ends when its terminal hangs up.
                 let signal =
                     if self.streams.terminal.is_some() { libc::SIGHUP } else { stop_signal };
-                // The kill follows even if this fails.
+                // The container is killed later even if sending the signal fails.
                 container::pidfd_send_signal(self.init_pidfd.as_fd(), signal).ok();
             }
             Ok(None) | Err(_) => self.kill_everything(),
         }
     }
 
-    /// Kills the first process, and its PID namespace with it. A paused container is thawed, or v1
-    /// would not let it die.
+    /// Kills the first process, and with it the whole PID namespace. A paused container is thawed,
+    /// because on v1 a frozen process does not die.
     pub(super) fn kill_everything(&mut self) {
         self.break_freeze("the container was killed");
-        // A process that is gone is what we want.
+        // An error is ignored: it means that the process is already gone.
         container::pidfd_send_signal(self.init_pidfd.as_fd(), libc::SIGKILL).ok();
         if self.phase == Phase::Paused {
             drop(self.cgroup.freeze(false));

@@ -19,7 +19,7 @@ pub(super) struct Streams {
     pub(super) stderr: Option<OwnedFd>,
     /// Reads and writes go here when the container has a terminal.
     pub(super) terminal: Option<OwnedFd>,
-    /// With a terminal: whether input is let in.
+    /// With a terminal: whether input is accepted.
     pub(super) input_allowed: bool,
 }
 
@@ -77,7 +77,8 @@ impl Streams {
         fd.map(OwnedFd::as_fd)
     }
 
-    /// Where input is written; `None` when there is none, or not any more.
+    /// Returns the descriptor to write input to, or `None` if the container has no input or it was
+    /// closed.
     pub(super) fn input(&self) -> Option<BorrowedFd<'_>> {
         match &self.terminal {
             Some(terminal) if self.input_allowed => Some(terminal.as_fd()),
@@ -109,7 +110,7 @@ impl Streams {
         }
     }
 
-    /// Ends the input of a container without a terminal; a terminal has no end.
+    /// Closes the input of a container without a terminal. A terminal's input can't be closed.
     pub(super) fn end_input(&mut self) {
         self.stdin = None;
     }

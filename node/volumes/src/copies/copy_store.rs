@@ -1,7 +1,8 @@
 //! A standby copy on the disk. Everything here blocks.
 //!
-//! `copies/VOLUME` has a record, and the btrfs stores that the record names. Anything else in there
-//! is left from a stream that broke, and is removed before the next stream.
+//! `copies/VOLUME` contains a record, and the btrfs stores that the record refers to. Anything else
+//! in that directory is left over from an interrupted stream, and is removed before the next
+//! stream.
 
 use super::moment::Moment;
 use crate::error::{Result, VolumeError};
@@ -30,7 +31,7 @@ pub(super) struct Record {
     /// Whether the next transfer must be a full one, because an incremental one did not fit or the
     /// copy is damaged.
     pub(super) needs_all: bool,
-    /// The volume's epoch when the copy was made. 0.1.0 has not recorded it.
+    /// The volume's epoch when the copy was made. Version 0.1.0 did not record it.
     #[serde(default, with = "Added::<9, 485>")]
     pub(super) epoch: Option<u64>,
     /// Whether a scrub could not read all of the store. This is recorded because the next scrub may
@@ -40,14 +41,14 @@ pub(super) struct Record {
     /// The serial of the transfer that brought the copy.
     #[serde(default, with = "Added::<10, 296>")]
     pub(super) serial: Option<Serial>,
-    /// The volume's name. It is used to name the retained volume if the copy is retained when no
-    /// order mentions the volume.
+    /// The volume's name. It is needed to name the retained volume if the copy is retained while no
+    /// `VolumeOrder` mentions the volume.
     #[serde(default, with = "Added::<10, 481>")]
     pub(super) volume_name: Option<String>,
 }
 
-/// The directory of one volume's copy, locked: the blocking work of a cancelled stream may still be
-/// running.
+/// The locked directory of one volume's copy. The lock is needed because the blocking work of a
+/// cancelled stream may still be running.
 pub(super) struct CopyStore {
     dir: PathBuf,
     _lock: File,
@@ -84,8 +85,8 @@ impl CopyStore {
     pub(super) fn record(&self) -> Result<Option<Record>> {
         let path = self.dir.join(RECORD);
         let read = match state::parse(&path, codec::decode::<Record>) {
-            // A copy whose age and epoch are unknown does not count, and the primary node sends a
-            // new one.
+            // A copy whose age and epoch are unknown is treated as missing, so the primary node
+            // sends a new one.
             Err(err) if err.kind() == io::ErrorKind::NotFound || state::is_damage(&err) => {
                 return Ok(None);
             }
@@ -120,14 +121,15 @@ impl CopyStore {
         Ok((store, record.home))
     }
 
-    /// Makes a new store, because an image is too small for two unrelated copies.
+    /// Creates a new store for a full transfer, because a store's disk image is too small for two
+    /// unrelated copies.
     pub(super) fn prepare_all(&self, size_bytes: Option<u64>) -> Result<(Store, String)> {
         self.remove_all_but(self.record()?.as_ref())?;
         let home = super::wire::name(rand::random());
         Ok((Store::create(&self.dir.join(&home), size_bytes)?, home))
     }
 
-    /// Makes a received snapshot the copy.
+    /// Commits a received snapshot as the current copy.
     pub(super) fn commit(&self, store: &Store, record: &Record) -> Result<()> {
         store.confirm(&record.snapshots[0])?;
         let home = self.dir.join(&record.home);
@@ -143,7 +145,7 @@ impl CopyStore {
         self.write(&Record { needs_all: true, is_damaged: true, ..record })
     }
 
-    /// Frees the space of all that is not the copy.
+    /// Removes everything that is not part of the current copy.
     pub(super) fn tidy(&self) -> Result<()> {
         self.remove_all_but(self.record()?.as_ref())?;
         match self.open()? {

@@ -12,14 +12,15 @@ use shoal_spawn::blocking;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// How long the remains of an unknown copy stay, if they are not whole or their record is damaged.
+/// How long the remains of an unknown copy are kept if the copy is incomplete or its record is
+/// damaged.
 const REMAINS_KEPT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// Removes or retains unwanted standby copies. To choose between the two, it remembers which copies
-/// the leader's orders have asked for.
+/// the leader has requested.
 pub(crate) struct Forgetter {
     began: Instant,
-    /// The copies that the orders have asked for, and that are still on the disk.
+    /// The copies that the leader has requested, and that are still on the disk.
     known: BTreeSet<VolumeId>,
     has_warned: bool,
 }
@@ -29,8 +30,9 @@ impl Forgetter {
         Self { began: Instant::now(), known: BTreeSet::new(), has_warned: false }
     }
 
-    /// Records the volumes for which a complete set of orders makes this node a standby. Orders for
-    /// other roles don't count, because a restored state may wrongly list this node as the primary.
+    /// Records the volumes for which this node is a standby, according to a complete set of the
+    /// leader's orders. Other roles don't count, because a restored cluster state may wrongly list
+    /// this node as the primary.
     pub(crate) async fn follow(
         &mut self,
         engine: &EngineHandle,
@@ -54,8 +56,8 @@ impl Forgetter {
             || preserve(engine, volume_id).await?
             || self.began.elapsed() > REMAINS_KEPT
         {
-            // The copy is marked as known, so that the next attempt does not set it aside again if
-            // the removal fails.
+            // The copy is marked as known, so that if the removal fails, the next attempt does not
+            // retain it a second time.
             self.known.insert(volume_id);
             tracing::info!(%volume_id, "removing a standby copy that is no longer wanted");
             let data_root = engine.options().data_root.clone();
@@ -68,7 +70,8 @@ impl Forgetter {
     }
 }
 
-/// Makes a local volume of a whole copy. Returns whether its data is safe without the copy.
+/// Retains a complete copy as a local volume. Returns whether the copy can be removed without
+/// losing data.
 async fn preserve(engine: &EngineHandle, volume_id: VolumeId) -> Result<bool> {
     let data_root = engine.options().data_root.clone();
     let (found, _locked) = blocking(move || {

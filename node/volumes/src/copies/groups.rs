@@ -15,7 +15,8 @@ struct Job {
     task: AbortOnDropHandle<Option<()>>,
 }
 
-/// Keeps the copies of all held volumes up to date, until it is dropped.
+/// Keeps the standby copies up to date for all volumes whose primary is this node, until the future
+/// is dropped.
 pub(crate) async fn send(holdings: Holdings) {
     let mut held = holdings.watch();
     let mut jobs = Vec::<Job>::new();
@@ -28,7 +29,7 @@ pub(crate) async fn send(holdings: Holdings) {
                     wanted.swap_remove(place);
                     kept.push(job);
                 }
-                // The job is awaited, so that it no longer works on the snapshots when its
+                // The old job is awaited, so that it is no longer working on the snapshots when its
                 // successor starts.
                 None => {
                     job.stop.cancel();
@@ -52,7 +53,8 @@ pub(crate) async fn send(holdings: Holdings) {
     }
 }
 
-/// The volumes of a group that ask for copies go together. Each other volume is alone.
+/// Groups the volumes for replication. Volumes of one consistency group that have standby copies
+/// enabled are replicated together. Every other volume forms a group of its own.
 fn groups<'a>(held: impl Iterator<Item = &'a Context>) -> Vec<Vec<Context>> {
     let mut groups: BTreeMap<(bool, VolumeId), Vec<Context>> = BTreeMap::new();
     for context in held {

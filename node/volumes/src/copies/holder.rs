@@ -19,21 +19,22 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// How often the free space is looked at.
+/// How often the free space is checked.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// Takes the place of `CHECK_PERIOD` for volumes without standby copies.
+/// Used instead of `CHECK_PERIOD` for volumes without standby copies.
 const IDLE_PERIOD: Duration = Duration::from_secs(60);
 
-/// The longest time for which containers are frozen. A disk that needs longer gets snapshots that
-/// are not crash-consistent across volumes.
+/// The maximum duration of a freeze. If a disk needs longer, its snapshots are not crash-consistent
+/// across volumes.
 const FREEZE_MAX: Duration = Duration::from_secs(3);
 
-/// After a freeze the containers run for this many times as long, whatever `--copy-every` says.
+/// After a freeze, the containers are not frozen again for this multiple of the freeze's duration,
+/// regardless of `--copy-every`.
 const REST_FACTOR: u32 = 10;
 
-/// The maximum number of attempts in a row at a freeze, which breaks if a container stops or
-/// crashes.
+/// The maximum number of consecutive freeze attempts. A freeze is interrupted if a container stops
+/// or crashes.
 const FREEZES_MAX: u32 = 3;
 
 /// Keeps the copies of these volumes up to date, until it is dropped. A volume without copies keeps
@@ -61,7 +62,7 @@ pub(super) async fn run(members: Vec<Context>) {
 struct Holder {
     members: Vec<Member>,
     round: watch::Sender<Round>,
-    /// The places in `members` of the volumes that the last round was tried for.
+    /// The indexes in `members` of the volumes for which the last round was attempted.
     taken_for: Vec<usize>,
     /// For each standby, the volumes that are sent to it, and the sender's task.
     lanes: BTreeMap<NodeId, (Vec<VolumeId>, AbortOnDropHandle<()>)>,
@@ -82,8 +83,8 @@ impl Holder {
                 periods.push(every);
             }
         }
-        // This comes before the next freeze, which could delay stopping the senders of a volume
-        // that has dropped its snapshots.
+        // This is done before the next freeze, which could otherwise delay stopping the senders of
+        // a volume that has deleted its snapshots.
         self.arrange_lanes();
         let Some(every) = periods.into_iter().min() else {
             self.taken_for.clear();
@@ -98,8 +99,8 @@ impl Holder {
         for member in &mut self.members {
             member.prune().await;
         }
-        // The pause is at least a quarter of the period, so that the task has even a slow disk to
-        // itself for part of the time.
+        // The pause is at least a quarter of the period, so that even a slow disk is free of
+        // replication work for part of the time.
         self.due_in(every).max(every / 4).min(CHECK_PERIOD)
     }
 
@@ -116,7 +117,8 @@ impl Holder {
         }
     }
 
-    /// Takes a snapshot of each of these members, unless the newest ones still equal them all.
+    /// Takes a snapshot of each of these members, unless none of them has changed since its newest
+    /// snapshot.
     async fn refresh(&mut self, active: &[usize]) {
         let as_of = Instant::now();
         let mut is_current = self.freeze_problem.is_none();
@@ -137,8 +139,8 @@ impl Holder {
         self.round.send_replace(Round { as_of, volumes });
     }
 
-    /// Returns the id of each member's new snapshot. Where one instant is impossible, copies go on
-    /// without it.
+    /// Returns the id of each member's new snapshot. If the members can't be captured together,
+    /// replication continues with independent snapshots.
     async fn take(&mut self, active: &[usize]) -> Vec<Result<u128>> {
         let members: Vec<&Member> = active.iter().map(|place| &self.members[*place]).collect();
         if members.len() == 1 {
@@ -159,7 +161,8 @@ impl Holder {
         join_all(members.iter().map(|member| member.snapshot(rand::random()))).await
     }
 
-    /// Starts a sender for each standby, for those of its volumes that have a snapshot.
+    /// Starts a sender for each standby, covering those of the standby's volumes that have a
+    /// snapshot.
     fn arrange_lanes(&mut self) {
         let mut wanted: BTreeMap<NodeId, Vec<&Member>> = BTreeMap::new();
         for member in self.members.iter().filter(|member| member.newest.is_some()) {
@@ -192,8 +195,8 @@ async fn take_frozen(members: &[&Member]) -> Result<(Vec<Result<u128>>, Duration
     };
     let mut freezes = 0;
     loop {
-        // This keeps the freeze short. A disk that fails here fails again for the snapshot, which
-        // reports it.
+        // Syncing first keeps the freeze short. An error is ignored here, because a failing disk
+        // also fails the snapshot, which reports it.
         drop(join_all(members.iter().map(|member| member.sync())).await);
         let id = rand::random();
         let work = join_all(members.iter().map(|member| member.snapshot(id))).boxed();

@@ -1,9 +1,9 @@
 //! Sends the snapshots of a group of volumes to one standby, at that standby's own pace.
 //!
-//! A standby keeps two snapshots of a volume: the newest, and the parent on which its incremental
-//! stream was based. The parent is the newest instant that the standby has of the whole group, and
-//! the volumes are sent one after the other. So wherever a round breaks off, the standby still has
-//! a crash-consistent set of all volumes.
+//! A standby keeps two snapshots of each volume: the newest, and the parent on which its
+//! incremental stream was based. The parent is the newest snapshot that the standby has for every
+//! volume of the group, and the volumes are sent one after the other. So wherever a round is
+//! interrupted, the standby still has a crash-consistent set of all volumes.
 
 use super::serials;
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
@@ -27,19 +27,19 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(200);
-/// The longest pause after a standby could not be reached.
+/// The maximum retry delay after a standby could not be reached.
 const CONNECT_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// The longest pause after a transfer has failed, which may have cost much.
+/// The maximum retry delay after a failed transfer, which may have been expensive.
 const TRANSFER_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// A standby that is connected but takes nothing for this long has failed. Its disk may need
-/// minutes for a sync.
+/// A standby that is connected but accepts no data for this long counts as failed. The timeout is
+/// long, because its disk may need minutes for a sync.
 const SILENCE_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// Unused bandwidth can be made up for within this time, which evens out the pauses of the disks.
+/// Bandwidth that went unused within this time may be used as a burst, which evens out disk stalls.
 const BURST: Duration = Duration::from_millis(100);
 
-/// The name of a snapshot, which stays on the disk while this is held.
+/// The name of a snapshot. The snapshot is kept on disk as long as this is held.
 pub(super) type Pin = Arc<String>;
 
 /// The snapshots of one volume on its primary node.
@@ -49,10 +49,10 @@ pub(super) struct Snapshots {
     pub(super) all: Vec<Weak<String>>,
 }
 
-/// What the standbys of a group are to have.
+/// The snapshots that the standbys of a group should receive.
 #[derive(Clone)]
 pub(super) struct Round {
-    /// Each volume was as in its newest snapshot at this time, or later.
+    /// Each volume still matched its newest snapshot at this time or later.
     pub(super) as_of: Instant,
     pub(super) volumes: BTreeMap<VolumeId, Snapshots>,
 }
@@ -64,20 +64,21 @@ pub(super) struct Lane {
     pub(super) rounds: watch::Receiver<Round>,
 }
 
-/// One volume's part in a [`Lane`].
+/// The state of one volume in a [`Lane`].
 pub(super) struct Track {
     pub(super) ctx: Context,
     pub(super) store: Store,
-    /// The time up to which all senders together have used the volume's bandwidth.
+    /// The time up to which the volume's bandwidth limit has been used up, by all senders together.
     pub(super) used_until: Arc<Mutex<Instant>>,
-    /// The snapshots that the standby may have. After its first offer there are at most two.
+    /// The snapshots that the standby may have. After the standby's first `Offer`, there are at
+    /// most two.
     pub(super) pins: Vec<Pin>,
     /// Whether the next transfer must be a full one, because an incremental `btrfs send` has
     /// failed.
     pub(super) needs_all: bool,
 }
 
-/// A stream on which the standby has said what it has.
+/// A stream on which the standby has reported which snapshots it has.
 struct Opened {
     stream: RpcStream,
     offered: Vec<String>,
@@ -86,10 +87,10 @@ struct Opened {
     serial: Serial,
 }
 
-/// A stream on which the standby knows what is coming.
+/// A stream on which the standby has been told what it will receive.
 struct Planned {
     stream: RpcStream,
-    /// The snapshot and its parent. `None`: the standby has it already.
+    /// The snapshot to send and its parent, or `None` if the standby already has the snapshot.
     transfer: Option<(String, Option<String>)>,
 }
 
@@ -115,8 +116,8 @@ impl Lane {
             }
             for (track, sent) in self.tracks.iter_mut().zip(&sent) {
                 // When space runs low, the snapshots that are kept for incremental transfers are
-                // released. The task needs the space more than an absent standby needs a short
-                // transfer.
+                // released. The task's disk space matters more than a short transfer for a standby
+                // that is currently unreachable.
                 if track.store.space().is_ok_and(|space| space.free_bytes < 2 * space.reserve_bytes)
                 {
                     track.pins.truncate(usize::from(sent.is_ok()));
@@ -132,21 +133,22 @@ impl Lane {
         }
     }
 
-    /// Sends the newest round. A volume that fails does not keep the others from their copies.
+    /// Sends the newest round. A failure of one volume does not keep the others from being sent.
     async fn send_round(&mut self, opened: Vec<Result<Opened>>) -> Vec<Result<()>> {
         let round = self.rounds.borrow_and_update().clone();
         let known = |track: &Track| round.volumes.get(&track.ctx.marker.volume_id).cloned();
         let snapshots: Vec<Option<Snapshots>> = self.tracks.iter().map(known).collect();
-        // This round's snapshots are pinned, because the primary node may take the next round while
-        // the plans are sent.
+        // This round's snapshots are pinned, because the primary node may take the next round of
+        // snapshots while the plans are being sent.
         let weak = snapshots.iter().flatten().flat_map(|snapshots| &snapshots.all);
         let pinned: Vec<Pin> = weak.filter_map(Weak::upgrade).collect();
         let offers: Vec<&Vec<String>> =
             opened.iter().flatten().map(|opened| &opened.offered).collect();
         let is_common = |name: &&String| offers.iter().all(|offered| offered.contains(name));
         let common = offers.first().and_then(|first| first.iter().find(is_common)).cloned();
-        // If a volume's offer is missing, the common snapshot is unknown. The one that the last
-        // round has pinned is used then, because the standby may have no other of the whole group.
+        // If a volume's offer is missing, the snapshot that all volumes have in common is unknown.
+        // The snapshot that the last round pinned is used then, because it may be the only one that
+        // the standby has for the whole group.
         let is_complete = offers.len() == opened.len();
         let mut planned = Vec::new();
         for ((track, opened), snapshots) in self.tracks.iter_mut().zip(opened).zip(snapshots) {
@@ -189,7 +191,8 @@ impl Track {
         Ok(Opened { stream, offered, standby, serial })
     }
 
-    /// Tells the standby what it gets. `common` is the instant that it must keep.
+    /// Tells the standby what it will receive. `common` is the group's common snapshot, which the
+    /// standby must keep.
     async fn plan(
         &mut self,
         Opened { mut stream, offered, standby, serial }: Opened,
@@ -218,7 +221,7 @@ impl Track {
         Ok(Planned { stream, transfer: is_new.then_some((name, parent_name)) })
     }
 
-    /// Returns once the standby's copy counts.
+    /// Sends the snapshot, and returns once the standby has committed its copy.
     async fn transfer(&mut self, Planned { mut stream, transfer }: Planned) -> Result<()> {
         if let Some((name, parent)) = transfer {
             let mut child = wire::start(self.store.sender(&name, parent.as_deref())?)?;
@@ -256,7 +259,8 @@ impl Track {
         Ok(checksum)
     }
 
-    /// When this many bytes may be sent. `None`: there is no limit.
+    /// Reserves bandwidth for this many bytes, and returns when they may be sent. Returns `None` if
+    /// there is no bandwidth limit.
     fn take_turn(&self, bytes: usize) -> Option<Instant> {
         let rate = self.ctx.order.borrow().volume.policy.copies.as_ref()?.bytes_per_second_max?;
         let mut until = self.used_until.lock();

@@ -14,19 +14,19 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The snapshots that are taken over from an earlier daemon or epoch: two for each sender, and the
-/// newest.
+/// Maximum number of snapshots that are taken over from an earlier daemon or epoch: two for each
+/// sender, plus the newest.
 const INHERITED_MAX: usize = 2 * COPIES_MAX as usize + 1;
 
 /// A volume of a group.
 pub(super) struct Member {
     pub(super) ctx: Context,
-    /// The volume's snapshot store. It is `None` until it could be opened.
+    /// The volume's snapshot store. It is `None` until it has been opened successfully.
     store: Option<Store>,
     /// All snapshots on the disk that may still be wanted, the newest first.
     pins: Vec<Pin>,
-    /// The snapshot that its standbys are to have. `None`: this job has taken none, or has given it
-    /// up.
+    /// The snapshot that the volume's standbys should receive. `None` if this job has not taken
+    /// one, or has deleted it.
     pub(super) newest: Option<u128>,
     used_until: Arc<Mutex<Instant>>,
 }
@@ -41,8 +41,8 @@ impl Member {
         self.ctx.order.borrow().volume.status.copies.iter().map(|copy| copy.node_id).collect()
     }
 
-    /// Checks the volume's free space. Returns the time between its copies, or `None` if it is to
-    /// have none now.
+    /// Checks the volume's free space. Returns its replication interval, or `None` if it should not
+    /// be replicated now.
     pub(super) async fn tend(&mut self) -> Option<Duration> {
         let standbys = self.standbys();
         self.ctx.report_held(|held| held.copy_problems.retain(|(id, _)| standbys.contains(id)));
@@ -68,8 +68,8 @@ impl Member {
             return Err(VolumeError::Failed(text.to_owned()));
         }
         if self.newest.is_none() {
-            // Once a copy exists, the volume may fail over while this machine is off. So it is
-            // marked first, to stay closed after a reboot until a manager confirms it.
+            // Once a copy exists, the volume may fail over while this machine is off. So the volume
+            // is marked first, to stay closed after a reboot until a manager confirms it.
             self.ctx.engine.volume_confirm(&volume.name).await?;
         }
         Ok(Some(policy.every))
@@ -86,7 +86,7 @@ impl Member {
         Ok(())
     }
 
-    /// Whether the newest snapshot still equals the volume.
+    /// Whether the volume is unchanged since its newest snapshot.
     pub(super) async fn is_unchanged(&self) -> bool {
         let Some(name) = self.newest.map(wire::name) else { return false };
         // An error counts as a change. Taking the next snapshot meets the same error, and reports
@@ -99,7 +99,7 @@ impl Member {
         self.on_store(|store| Ok(store.sync()?)).await
     }
 
-    /// Takes a snapshot, which counts only after [`Self::accept`].
+    /// Takes a snapshot, which is used only after [`Self::accept`].
     pub(super) async fn snapshot(&self, id: u128) -> Result<u128> {
         self.on_store(move |store| Ok(store.snapshot(&wire::name(id))?)).await.map(|()| id)
     }

@@ -1,4 +1,4 @@
-//! The time of a copy, in a form that outlasts the daemon and the boot.
+//! The time of a copy, in a form that stays valid across daemon restarts and reboots.
 
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, SystemTime};
@@ -39,8 +39,8 @@ impl Moment {
         } else if by_date >= now.uptime {
             by_date
         } else {
-            // The date was set back, so nobody knows for how long the machine was off. To be safe,
-            // the whole time since 1970 counts as passed.
+            // The clock was set back, so it is unknown how long the machine was off. To be safe,
+            // the whole time since 1970 counts as elapsed.
             self.clocks.since_1970
         };
         passed.saturating_add(self.age)

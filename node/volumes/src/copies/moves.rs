@@ -1,11 +1,12 @@
-//! A pass of a move that sends a snapshot, or its difference to the last one. It costs what has
-//! changed, whatever the volume's size.
+//! One pass of a volume move, which sends a snapshot, or its difference from the previous one. Its
+//! cost depends on how much has changed, and not on the volume's size.
 //!
-//! The target sends a `Result<Offer, ReportedError>`: its one whole snapshot if it has any, or why
-//! it takes none. The rest is the exchange of a standby copy, as in [`super::wire`].
+//! The target first sends a `Result<Offer, ReportedError>`: its one complete snapshot if it has
+//! any, or why it can't accept snapshots. The rest of the exchange is the same as for a standby
+//! copy: see [`super::wire`].
 //!
 //! Removing a snapshot drops its cached pages, which takes longer the larger the volume is. So each
-//! early pass removes its parent at its end, and the last pass removes nothing.
+//! early pass removes its parent snapshot when it ends, and the last pass removes nothing.
 
 use super::standby::unpack;
 use super::wire::{self, Checksum, Offer, Piece, Plan, next};
@@ -26,8 +27,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The file in a staged volume's home that names its whole snapshot. After a power cut, btrfs may
-/// call a snapshot received whose data has never reached the disk.
+/// The file in a staged volume's directory that records the name of its complete snapshot. It is
+/// needed because after a power cut, btrfs may report a snapshot as received although its data
+/// never reached the disk.
 const RECEIVED: &str = "received";
 
 /// How often the primary node's free space is checked during a pass.
@@ -37,8 +39,8 @@ const SPACE_PERIOD: Duration = Duration::from_millis(500);
 /// continue incrementally.
 pub(crate) struct Outgoing {
     home: PathBuf,
-    /// Serializes work on the snapshots. The blocking work of a cancelled pass goes on, and must
-    /// not create a snapshot after the clean-up.
+    /// Serializes work on the snapshots. The blocking work of a cancelled pass keeps running, and
+    /// must not create a snapshot after the clean-up.
     turn: Arc<Mutex<()>>,
 }
 
@@ -58,7 +60,7 @@ impl Outgoing {
     /// Makes a pass.
     ///
     /// # Errors
-    /// A lasting one means that this move can't go on with snapshots.
+    /// A permanent error means that this move can't continue with snapshots.
     pub(crate) async fn send(&self, mut stream: RpcStream, pass: Pass) -> Result<()> {
         let answer: Result<Offer, ReportedError> = next(&mut stream).await?;
         let Offer { snapshots: offered, .. } =
@@ -148,11 +150,11 @@ pub(crate) async fn has_snapshots(staged: &StagedVolume) -> Result<bool> {
     blocking(move || Ok(Store::open(&home)?.has_received())).await
 }
 
-/// The target's part of a pass. After the last one, the staged volume's data is the snapshot. The
-/// caller answers `()`.
+/// Runs the target's side of a pass. After the last pass, the snapshot becomes the staged volume's
+/// data. The caller must send the `()` response.
 ///
-/// `refusal` is why an earlier pass has failed here. Returns false if the primary node was told to
-/// send files instead.
+/// `refusal` is why an earlier pass failed on this node. Returns `false` if the primary node was
+/// told to send files instead.
 pub(crate) async fn receive(
     context: &Context,
     mut staged: StagedVolume,
@@ -201,14 +203,15 @@ pub(crate) async fn receive(
     .await
 }
 
-/// Empties the staged volume. An image is too small for two unrelated versions of the data.
+/// Empties the staged volume, because its disk image is too small for two unrelated versions of the
+/// data.
 pub(crate) async fn stage_anew(context: &Context, operation: OperationId) -> Result<StagedVolume> {
     context.report(|report| report.operation = None);
     context.engine.volume_unstage(operation).await?;
     context.stage(operation).await
 }
 
-/// Why the staged volume can't take snapshots.
+/// Returns why the staged volume can't receive snapshots, if it can't.
 fn obstacle(context: &Context, staged: &StagedVolume, has_begun: bool) -> Option<String> {
     let has_programs = btrfs::support(context.data_root()) != BtrfsSupport::NoPrograms;
     let has_files = || fs::read_dir(&staged.data).is_ok_and(|mut files| files.next().is_some());

@@ -1,9 +1,10 @@
 //! Reads all files of a standby copy, so that btrfs compares them with their checksums. Everything
 //! here blocks.
 //!
-//! Nobody else reads a copy before a failover, and a difference touches only what has changed.
-//! `btrfs scrub` would cover a whole data root, and `btrfs send` would keep its snapshot from being
-//! replaced. So this goes in short steps, each in the snapshot that is the newest by then.
+//! Nothing else reads a copy before a failover, and an incremental transfer touches only the data
+//! that has changed. `btrfs scrub` would cover a whole data root, and `btrfs send` would prevent
+//! its snapshot from being replaced. So the files are read in short steps, and each step uses the
+//! snapshot that is newest at that time.
 
 use nix::errno::Errno;
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
@@ -13,18 +14,19 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// A step ends after about this time. A stream or a failover may be waiting for it.
+/// The approximate time limit of one scrub step. A replication stream or a failover may be waiting
+/// for the step to finish.
 const STEP: Duration = Duration::from_millis(50);
 const PIECE_BYTES: usize = 1 << 20;
 
-/// What is left to read: paths below the snapshot, each with the offset at which its reading goes
-/// on.
+/// The remaining work of a scrub: paths below the snapshot, each with the offset at which reading
+/// resumes.
 pub(super) struct Scrub(Vec<(PathBuf, i64)>);
 
 /// How a step has ended.
 pub(super) enum Outcome {
     Paused(Scrub),
-    /// All was read, and no damage was found.
+    /// The whole copy was read, and no damage was found.
     Ended,
     Damaged,
 }

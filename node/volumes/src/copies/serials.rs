@@ -1,8 +1,9 @@
 //! The primary node's local record of its last transfer to each standby. It lets the node detect
 //! that its own disk was reverted to a snapshot.
 //!
-//! A note is an empty file beside the volume's record, `sent.VOLUME.STANDBY.EPOCH.NUMBER`. So it
-//! follows the data through every rename, and can be changed on a full disk.
+//! Each transfer is noted as an empty file beside the volume's record, named
+//! `sent.VOLUME.STANDBY.EPOCH.NUMBER`. That way the note stays with the data through every rename,
+//! and can be updated on a full disk.
 
 use super::wire::{Offer, next};
 use crate::context::Context;
@@ -18,7 +19,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-/// The longest time for which a silent standby keeps the volume's tasks from starting.
+/// The longest time that an unreachable standby can delay the start of the volume's tasks.
 const ASK_WAIT_MAX: Duration = Duration::from_secs(5);
 const ASK_PAUSE: Duration = Duration::from_millis(200);
 
@@ -38,9 +39,9 @@ pub(crate) async fn find_newer(ctx: &Context, home: &Path) -> Result<Option<Node
     Ok(newer_copy(&volume, &read(ctx, home).await?))
 }
 
-/// If a standby has a newer copy, reports the last transfer to it that this disk has noted. The
-/// leader sees from that whether a primary node whose disk was rolled back has its newer data
-/// again.
+/// If a standby has a newer copy, reports the last transfer to that standby that is recorded on
+/// this disk. The leader uses the report to detect whether a primary node whose disk was rolled
+/// back has recovered its newer data.
 pub(crate) async fn report_sent(ctx: &Context) -> Result<()> {
     let volume = ctx.volume();
     let Some(standby) = volume.newer_copy() else { return Ok(()) };

@@ -25,22 +25,24 @@ use tokio::process::ChildStdin;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// How often a standby looks for the paths that the volume's tasks bind.
+/// How often a standby checks that the bind mount paths of the volume's tasks exist.
 const BINDS_PERIOD: Duration = Duration::from_secs(10);
 
-/// The time between two scrubs of a copy. The first begins with the daemon.
+/// The interval between two scrubs of a copy. The first scrub begins when the daemon starts.
 const SCRUB_PERIOD: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// A scrub rests this many times as long as it reads, and so leaves the disk to the node's tasks.
+/// A scrub pauses for this multiple of the time that it spent reading, to leave disk bandwidth to
+/// the node's tasks.
 const SCRUB_REST_FACTOR: u32 = 19;
 
 /// How long a stream writes to a btrfs data root before its free space is brought up to date.
 const UNSYNCED_MAX: Duration = Duration::from_secs(2);
 
-/// Any greater age is reported as this one, which every clock can count back.
+/// The maximum age that is reported; greater ages are capped. Every clock can subtract this
+/// duration from its current time.
 const AGE_MAX: Duration = Duration::from_secs(20 * 365 * 24 * 60 * 60);
 
-/// Reports the copy that is on the disk, and scrubs it now and then. From then on, each stream
-/// reports what it has brought.
+/// Reports the copy that is on the disk, and scrubs it periodically. After this first report, each
+/// replication stream reports the snapshot that it has delivered.
 pub(crate) async fn keep(ctx: &Context) -> Infallible {
     while let Err(err) = find(ctx).await {
         ctx.report(|report| report.copy_problem = Some(chain(&err)));
@@ -71,8 +73,8 @@ pub(crate) async fn watch_binds(ctx: &Context, paths: Vec<String>) {
     }
 }
 
-/// Reads the whole copy. A damaged one stays until the primary node has sent a new one, because it
-/// may be all that is left.
+/// Reads the whole copy to detect damage. A damaged copy is kept until the primary node has sent a
+/// new one, because it may be the only data left.
 async fn scrub(ctx: &Context) -> Result<()> {
     let mut scrub = Scrub::default();
     loop {
@@ -102,7 +104,7 @@ async fn scrub(ctx: &Context) -> Result<()> {
     }
 }
 
-/// Takes one snapshot from the primary node.
+/// Receives one snapshot from the primary node.
 pub(crate) async fn receive(ctx: &Context, mut stream: RpcStream) -> Result<()> {
     let received = exchange(ctx, &mut stream).await;
     // A broken stream is not reported here, because the primary node knows its cause.
@@ -165,8 +167,8 @@ pub(crate) async fn set_aside(
 
 async fn find(ctx: &Context) -> Result<()> {
     let reporter = ctx.clone();
-    // With the lock held, this can't overwrite what a stream reports after its own look at the copy
-    // store.
+    // The lock is held so that this can't overwrite a report that a stream makes after reading the
+    // copy store itself.
     with_copy_store(ctx, move |copy_store| {
         if let Some((_, record)) = copy_store.open()? {
             reporter.report(|report| report.is_copy_damaged = record.is_damaged);
@@ -257,8 +259,8 @@ async fn exchange(ctx: &Context, stream: &mut RpcStream) -> Result<()> {
     Ok(stream.finish().await?)
 }
 
-/// Builds the standby's offer of its snapshots. A store that can't be opened offers nothing, and so
-/// is replaced.
+/// Builds the standby's offer, which lists its snapshots. If the store can't be opened, the offer
+/// is empty, and so the store is replaced.
 async fn offer(ctx: &Context, size_bytes: Option<u64>) -> Result<Offer> {
     let reporter = ctx.clone();
     with_copy_store(ctx, move |copy_store| match copy_store.open() {

@@ -5,7 +5,7 @@ use shoal_agent::EngineRuntime;
 use shoal_backoff::Backoff;
 use std::time::Duration;
 
-/// How often a standby looks whether somebody has removed an image.
+/// How often a standby checks whether an image has been removed.
 const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(500);

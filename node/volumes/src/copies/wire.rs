@@ -1,9 +1,9 @@
 //! The replication protocol between a primary node and a standby, and the btrfs programs that run
 //! at both ends.
 //!
-//! The standby sends an [`Offer`], and the primary node a [`Plan`]. Unless the standby has that
-//! snapshot, [`Piece`]s follow. The standby answers `()` once the copy is usable. Either side
-//! aborts by dropping the stream.
+//! The standby sends an [`Offer`], and the primary node replies with a [`Plan`]. Unless the standby
+//! already has the planned snapshot, [`Piece`]s follow. The standby replies `()` once the copy is
+//! usable. Either side aborts by dropping the stream.
 
 use crate::context::REASON_CHARS_MAX;
 use crate::error::{Result, VolumeError};
@@ -33,7 +33,7 @@ pub(super) struct Offer {
     pub(super) serial: Option<Serial>,
 }
 
-/// The snapshot that a standby is to have.
+/// Describes the snapshot that the standby should have after the transfer.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Plan {
     /// The snapshot's id. It is random, so that one name never means two contents.
@@ -41,9 +41,9 @@ pub(super) struct Plan {
     /// The parent for an incremental transfer, chosen from the standby's offer. With `None`,
     /// everything is sent.
     pub(super) parent: Option<String>,
-    /// How long ago the volume was last known to be as in the snapshot, measured after the offer
-    /// has arrived. The standby counts it back from before its offer, so neither a delay nor a
-    /// wrong clock makes a copy look newer.
+    /// The time since the volume was last known to match the snapshot, measured after the offer has
+    /// arrived. The standby subtracts it from a time taken before it sent the offer, so neither a
+    /// delay nor a wrong clock makes a copy look newer than it is.
     pub(super) age: Duration,
     /// The serial of the transfer that follows. A move has none.
     #[serde(default, with = "Added::<10, 295>")]
@@ -79,7 +79,7 @@ pub(super) fn name(snapshot: u128) -> String {
     format!("{snapshot:032x}")
 }
 
-/// The snapshot with this [`name`].
+/// Parses a snapshot's [`name`] back into its id.
 pub(super) fn id(name: &str) -> Option<u128> {
     u128::from_str_radix(name, 16).ok()
 }
@@ -88,7 +88,8 @@ pub(super) async fn next<T: DeserializeOwned>(stream: &mut RpcStream) -> Result<
     Ok(stream.recv().await?.ok_or(StreamError::Truncated)?)
 }
 
-/// The next part of the output of `btrfs send`, which is added to `checksum`. `None` at its end.
+/// Reads the next chunk of the output of `btrfs send`, and adds it to `checksum`. Returns `None` at
+/// the end of the output.
 pub(super) async fn read_piece(
     output: &mut Option<ChildStdout>,
     checksum: &mut Checksum,
@@ -107,10 +108,10 @@ pub(super) fn start(command: std::process::Command) -> Result<Child> {
     command.kill_on_drop(true).spawn().map_err(VolumeError::disk("start", "btrfs"))
 }
 
-/// Waits for the end of a program.
+/// Waits for a program to exit.
 ///
 /// # Errors
-/// [`VolumeError::Failed`] with its own words, and nothing else.
+/// Returns only [`VolumeError::Failed`], which contains the program's own error message.
 pub(super) async fn outcome(mut child: Child, what: &str) -> Result<()> {
     let mut stderr = Vec::new();
     let ended = async {
@@ -127,7 +128,7 @@ pub(super) async fn outcome(mut child: Child, what: &str) -> Result<()> {
     };
     let stderr =
         printable(&String::from_utf8_lossy(&stderr).trim().replace('\n', "; "), REASON_CHARS_MAX);
-    // The number is EIO, which btrfs answers for a block with a wrong checksum.
+    // Error 5 is EIO, which btrfs returns for a block with a wrong checksum.
     let damage = if stderr.contains("send ioctl failed with -5:") {
         "the volume itself has files that can't be read, so keep its backups and earlier data; "
     } else {

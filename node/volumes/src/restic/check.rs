@@ -1,8 +1,8 @@
 //! Checks a repository without locking it.
 //!
-//! The lock of `restic check` would keep every backup out, and for half an hour more after a crash.
-//! Without it, a removal of old backups at the same time looks like damage. So damage counts only
-//! if it is found again while nothing is removed.
+//! The lock taken by `restic check` would block all backups during the check, and for another half
+//! hour after a crash. Without the lock, however, a concurrent removal of old backups looks like
+//! damage. So damage is reported only if it is found again while nothing is being removed.
 
 use super::output::{Trouble, gist};
 use super::{Call, Restic, WORK_SILENCE_MAX};
@@ -17,8 +17,8 @@ const ATTEMPTS_MAX: u32 = 3;
 const SHORT_ID_CHARS: usize = 8;
 
 impl Restic {
-    /// Looks at all snapshots and at the presence of all data, and reads the share of the data
-    /// whose turn it is.
+    /// Verifies all snapshots and that all data is present, and reads the next subset of the data
+    /// in the rotation.
     pub(crate) async fn examine(&self, earlier: &Checks) -> Result<CheckOutcome> {
         let last = earlier.last.as_ref().map(|record| &record.result);
         let share = Share::after(last, self.files("packs").await?.len());

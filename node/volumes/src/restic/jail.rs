@@ -1,12 +1,12 @@
-//! Runs a program in a root of its own, for no longer than its caller lives.
+//! Runs a program in its own root file system. The program never outlives its caller.
 //!
-//! A repository is hostile, and restic restores as root. So its root is a read-only tmpfs with the
-//! system's libraries and the few paths that one call needs. It has no `/proc`, whose links lead to
-//! other roots, and no usable devices. The key for ssh is in that tmpfs, which no other process
-//! sees.
+//! A repository is untrusted, and restic runs as root when it restores. So restic's root file
+//! system is a read-only tmpfs with the system's libraries and the few paths that one call needs.
+//! It has no `/proc`, whose links lead to other root file systems, and no usable devices. The ssh
+//! key is stored in that tmpfs, which no other process can see.
 //!
-//! This confines the paths that a repository names. restic keeps its capabilities, without which it
-//! could not read and restore `trusted.*` attributes.
+//! This confines the file paths that come from a repository to the jail. restic keeps its
+//! capabilities, because it needs them to read and restore `trusted.*` attributes.
 
 use super::refusal::Refusal;
 use nix::sys::signal::{Signal, kill, killpg};
@@ -26,7 +26,7 @@ use tokio::process::{ChildStderr, ChildStdin, ChildStdout};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// What a program needs to start, to look names up and to check certificates.
+/// The system paths that a program needs to start, resolve host names and verify certificates.
 const SYSTEM: &[&str] = &[
     "/usr",
     "/bin",
@@ -45,12 +45,13 @@ const SYSTEM: &[&str] = &[
 ];
 /// The size of the program's `/tmp`.
 const SCRATCH_BYTES_MAX: u64 = 1 << 30;
-/// Where a child of the program may write its errors. restic drops those of an ssh that ends too
-/// quickly.
+/// The file to which a child of the program may write its errors. restic drops the errors of an ssh
+/// process that exits too quickly.
 pub(super) const CHILD_LOG: &str = "/tmp/child.log";
-/// The end of the standard error that is kept.
+/// The maximum number of bytes kept from the end of the standard error.
 const STDERR_BYTES_MAX: usize = 8 << 10;
-/// A program that reads and writes less than this is silent. Renewing a lock takes less.
+/// A program that reads and writes fewer bytes than this counts as inactive. Renewing a lock stays
+/// below this threshold.
 const ACTIVITY_BYTES_MIN: u64 = 128 << 10;
 const ACTIVITY_PERIOD: Duration = Duration::from_secs(5);
 const NICENESS: i32 = 5;
@@ -58,7 +59,8 @@ const NICENESS: i32 = 5;
 /// "idle", restic would never finish while a database keeps the disk busy.
 const IO_PRIORITY: libc::c_int = (2 << 13) | 7;
 
-/// A program with all that it sees. It has no `Debug`, because it holds credentials.
+/// A program, together with everything that is visible inside its jail. It does not implement
+/// `Debug`, because it contains credentials.
 #[derive(Clone)]
 pub(super) struct Jail {
     /// The program's path inside the jail.
@@ -152,7 +154,7 @@ impl Jail {
     }
 }
 
-/// Hands the program over, reports its end, and reaps it.
+/// Passes the started program to the caller, reports its exit, and reaps it.
 fn attend(mut child: Child, started: oneshot::Sender<io::Result<Started>>) {
     let pid = Pid::from_raw(child.id().cast_signed());
     let (exited, exit) = oneshot::channel();
@@ -190,8 +192,9 @@ fn attend(mut child: Child, started: oneshot::Sender<io::Result<Started>>) {
 }
 
 impl Process {
-    /// Waits for the end. It gives up only on a program that is silent for `silence_max`, never on
-    /// a slow one. If it `ends_at_refusal`, it does not let restic insist on deleting a file.
+    /// Waits for the program to exit. It times out only if the program is inactive for
+    /// `silence_max`, never because the program is slow. With `ends_at_refusal`, restic is stopped
+    /// rather than left to retry a deletion that the repository has refused.
     pub(super) async fn finish(
         &mut self,
         silence_max: Duration,
@@ -239,7 +242,8 @@ impl Drop for Process {
     }
 }
 
-/// Gives restic the time to delete its lock, if it can. Its ssh must live until then.
+/// Stops restic, but gives it time to delete its lock if it can. Its ssh process must keep running
+/// until then.
 fn end_after(refusal: Refusal, pid: Pid) {
     let sent = match refusal {
         Refusal::Lock => killpg(pid, Signal::SIGKILL),
@@ -250,8 +254,9 @@ fn end_after(refusal: Refusal, pid: Pid) {
     }
 }
 
-/// Returns once the process has hardly read or written for `limit`. Its output would not tell: some
-/// commands print nothing while they work, and others print their progress while they make none.
+/// Returns once the process has done almost no I/O for `limit`. Its output is no sign of activity:
+/// some commands print nothing while they work, and others keep printing progress while they are
+/// stalled.
 async fn silence(pid: Pid, limit: Duration) {
     let mut since = Instant::now();
     let mut mark = 0;
@@ -262,7 +267,7 @@ async fn silence(pid: Pid, limit: Duration) {
             |name| counters.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
         let moved =
             counter("rchar: ").zip(counter("wchar: ")).map(|(read, written)| read + written);
-        // A kernel without these counters gives no reason to end anything.
+        // If the kernel lacks these I/O counters, the process is treated as active.
         if moved.is_none_or(|moved| moved >= mark + ACTIVITY_BYTES_MIN) {
             (since, mark) = (Instant::now(), moved.unwrap_or(mark));
         }

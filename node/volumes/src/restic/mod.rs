@@ -39,8 +39,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::ChildStdout;
 use tokio::time::{Instant, sleep};
 
-/// The directory that a volume's files have in a snapshot. As an entry of its own, it keeps its
-/// owner and its mode.
+/// The directory that contains a volume's files in a snapshot. The directory is itself an entry in
+/// the snapshot, so its owner and mode are preserved.
 const VOLUME: &str = "/volume";
 /// Where a restore puts that directory.
 const RESTORED_VOLUME: &str = "/restored/volume";
@@ -52,33 +52,34 @@ const SSH: &str = "/ssh -F /dev/null -i /ssh-key -o IdentitiesOnly=yes -o BatchM
 /// How long a call that only queries the repository may be inactive. New versions of restic would
 /// retry an unreachable server for a quarter of an hour.
 const LOOK_SILENCE_MAX: Duration = Duration::from_secs(60);
-/// The longest silence of a transfer. restic's own retries end sooner.
+/// How long a transfer may be inactive. restic's own retries give up sooner.
 const WORK_SILENCE_MAX: Duration = Duration::from_secs(20 * 60);
-/// How long a backup waits for a lock. That of a machine that has died counts as stale after half
-/// an hour.
+/// How long a backup waits for a repository lock. A lock held by a machine that has died counts as
+/// stale after half an hour.
 const BACKUP_LOCK_WAIT_MAX: Duration = Duration::from_secs(60 * 60);
-/// How long the removal of old backups waits for those of other volumes to end. The next backup
-/// tries again.
+/// How long the removal of old backups waits for other volumes' backups to finish. After a timeout,
+/// the next backup retries the removal.
 const THINNING_LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
 const LOCK_PAUSE_FIRST: Duration = Duration::from_millis(250);
 const LOCK_PAUSE_MAX: Duration = Duration::from_secs(15);
-/// The most that is read of restic's output. A snapshot takes less than 1 KiB in a list.
+/// The maximum number of bytes read from restic's output. Each snapshot in a listing takes less
+/// than 1 KiB.
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 /// The exit code of a backup that has left out files which it could not read.
 const INCOMPLETE: i32 = 3;
-/// The most snapshots that are removed at a time. Each is an argument, and the next backup goes on
-/// with the rest.
+/// The maximum number of snapshots removed at a time, since each is a command-line argument. The
+/// next backup removes the rest.
 const FORGOTTEN_MAX: usize = 5_000;
 
-/// Makes the content of a backup, once for each attempt.
+/// Produces the content of a backup. It is called once for each attempt.
 pub(crate) type Feed<'a> = &'a (dyn Fn() -> Result<BoxStream<'static, io::Result<Bytes>>> + Sync);
 
 /// What goes into a backup.
 #[derive(Clone, Copy)]
 pub(crate) enum Content<'a> {
-    /// A directory that nothing changes.
+    /// A directory that does not change during the backup.
     Capture(&'a Path),
-    /// A directory whose files may vanish meanwhile.
+    /// A directory whose files may disappear during the backup.
     Live(&'a Path),
     /// One file with this name.
     File(&'a str, Feed<'a>),
@@ -173,12 +174,12 @@ impl Restic {
         })
     }
 
-    /// Gives restic a host name for its locks that is unique to this node. restic takes a lock for
-    /// stale if it has this host's name and its process is gone, so two machines of one name would
-    /// break each other's locks. A cloned machine has the node id of its original, and differs from
-    /// it in `moved_at`.
+    /// Sets a host name for restic's locks that is unique to this node. restic considers a lock
+    /// stale if the lock has the local host name and its process is gone, so two machines with the
+    /// same name would break each other's locks. A cloned machine has the same node id as its
+    /// original, but a different `moved_at`.
     ///
-    /// Long calls run at a low priority, as chores of `node`.
+    /// Long calls run at a low priority, as background work of `node`.
     pub(crate) fn on_node(
         mut self,
         node_id: NodeId,
@@ -204,7 +205,8 @@ impl Restic {
         self.is_append_only.load(Ordering::Relaxed)
     }
 
-    /// Refuses a directory that would be lost together with `dir`, or be backed up into itself.
+    /// Rejects a repository directory that would be lost together with `dir`, or be backed up into
+    /// itself.
     pub(crate) async fn keep_out_of(&self, dir: &Path) -> Result<()> {
         let (Some(directory), dir) = (self.directory.clone(), dir.to_owned()) else {
             return Ok(());
@@ -226,7 +228,8 @@ impl Restic {
         .await
     }
 
-    /// Whether the repository opens. False only if there certainly is none.
+    /// Whether the repository can be opened. Returns false only if it is certain that there is no
+    /// repository.
     pub(crate) async fn exists(&self) -> Result<bool> {
         let (ended, _) = self.run(&Call::reading(&["cat", "config"], LOOK_SILENCE_MAX)).await?;
         match Trouble::of(&ended) {
@@ -235,10 +238,10 @@ impl Restic {
         }
     }
 
-    /// Creates a repository where [`Self::exists`] has found none. Fails if `backups` shows an
-    /// earlier success, because the repository was lost then. The exception is a directory whose
-    /// backups may have been made `on_another_node`, which only returns a warning. Two callers may
-    /// do this at once only for a directory.
+    /// Creates the repository after [`Self::exists`] has found none. Fails if `backups` shows an
+    /// earlier successful backup, because that means the repository was lost. The exception is a
+    /// directory repository whose backups may have been made `on_another_node`: then only a warning
+    /// is returned. Concurrent calls are allowed only for a directory repository.
     pub(crate) async fn create(
         &self,
         backups: &Backups,
@@ -269,7 +272,7 @@ impl Restic {
         Ok(backups.last_success.is_some().then_some(warning))
     }
 
-    /// Returns once no other run of restic keeps backups out.
+    /// Waits until no other restic process holds a lock that blocks backups.
     pub(crate) async fn await_locks(&self) -> Result<()> {
         // `cat config` serves as the probe, because by default it takes the same kind of lock as a
         // backup.
@@ -277,7 +280,7 @@ impl Restic {
         self.check_deletion("back up to", &self.run_locking(&call, BACKUP_LOCK_WAIT_MAX).await?.0)
     }
 
-    /// Makes a snapshot that shows the data as it was `at` that time.
+    /// Creates a snapshot, dated `at`, that contains the data as it was at that time.
     pub(crate) async fn back_up(
         &self,
         content: Content<'_>,
@@ -323,7 +326,7 @@ impl Restic {
         })
     }
 
-    /// Removes a snapshot that lacks files, because a restore would take it for a whole one.
+    /// Removes a snapshot that lacks files, because a restore would mistake it for a complete one.
     async fn withdraw(&self, summary: &Summary, ended: &Ended) -> VolumeError {
         let id = &summary.snapshot_id;
         let why = gist(&ended.error_output);
@@ -336,8 +339,8 @@ impl Restic {
         }
     }
 
-    /// Removes snapshots by their ids. If it `prunes`, it also frees the space that no snapshot
-    /// needs any more. A repository that forbids deleting keeps everything, which is no error.
+    /// Removes snapshots by id. If `prunes` is set, also frees the space that no snapshot needs any
+    /// more. A repository that forbids deleting keeps everything, which is not an error.
     pub(crate) async fn remove(&self, snapshots: &[String], prunes: bool) -> Result<()> {
         let mut forget = Call::deleting(&["forget"]);
         forget.args.extend(snapshots.iter().take(FORGOTTEN_MAX).cloned());
@@ -348,8 +351,8 @@ impl Restic {
         Ok(())
     }
 
-    /// Runs a call whose lock keeps all others out. It must follow a backup, which has shown
-    /// whether that lock can be deleted again.
+    /// Runs a call that takes an exclusive lock. It must run after a backup, because the backup
+    /// shows whether the repository allows locks to be deleted again.
     async fn delete(&self, call: &Call<'_>, wait_max: Duration) -> Result<()> {
         if self.is_append_only() {
             return Ok(());
@@ -357,8 +360,9 @@ impl Restic {
         self.check_deletion("remove old backups from", &self.run_locking(call, wait_max).await?.0)
     }
 
-    /// The snapshots with `tag`, the oldest first. A damaged one may have any tag. It is an error
-    /// if the caller `needs_all`, and otherwise must not keep the good ones from being restored.
+    /// Lists the snapshots with `tag`, oldest first. The tags of a damaged snapshot are unknown, so
+    /// it causes an error if `needs_all` is set. Otherwise it must not prevent the intact snapshots
+    /// from being restored.
     pub(crate) async fn snapshots(&self, tag: &str, needs_all: bool) -> Result<Vec<Snapshot>> {
         let call =
             Call::reading(&["snapshots", "--json", &format!("--tag={tag}")], LOOK_SILENCE_MAX);
@@ -401,7 +405,7 @@ impl Restic {
         self.check("restore from", &self.run(&call).await?.0)
     }
 
-    /// Lets `consume` read a file of a snapshot, or its start.
+    /// Streams a file from a snapshot to `consume`, which may read all of it or only its start.
     pub(crate) async fn read<T, F: Future<Output = Result<T>>>(
         &self,
         snapshot: &Snapshot,
@@ -421,7 +425,7 @@ impl Restic {
         consumed
     }
 
-    /// Runs a call that takes a lock. It removes stale locks, and waits for the others.
+    /// Runs a call that takes a lock. Removes stale locks, and waits for live locks to be released.
     async fn run_locking(&self, call: &Call<'_>, wait_max: Duration) -> Result<(Ended, Vec<u8>)> {
         let began = Instant::now();
         let mut backoff = Backoff::new(LOCK_PAUSE_FIRST, LOCK_PAUSE_MAX);
@@ -431,7 +435,7 @@ impl Restic {
                 return Ok((ended, output));
             }
             self.check_deletion("unlock", &self.run(&Call::deleting(&["unlock"])).await?.0)?;
-            // The jitter keeps two nodes that have locked each other out from coming back at the
+            // The jitter prevents two nodes that have locked each other out from retrying at the
             // same time.
             sleep(backoff.next_pause()).await;
         }
@@ -531,15 +535,15 @@ pub fn installed_programs() -> Programs {
     Programs { has_restic: is_installed(PROGRAM), has_ssh: is_installed("/ssh") }
 }
 
-/// Puts the user and the password into a REST server's URL, the only place from which old versions
-/// of restic take them. They hide the password in their messages.
+/// Adds the user name and password to a REST server's URL, because old versions of restic read them
+/// only from there. Those versions hide the password in their messages.
 fn with_login(location: &str, user: &str, password: &str) -> String {
     let [user, password] = [user, password]
         .map(|text| Vec::from_iter(text.bytes().map(|byte| format!("%{byte:02X}"))).concat());
     location.replacen("://", &format!("://{user}:{password}@"), 1)
 }
 
-/// Finds the program that is to be `inside` a jail.
+/// Finds the host's executable for the program that appears at the path `inside` in a jail.
 fn program(inside: &'static str, package: &str) -> Result<Bind> {
     let name = inside.trim_start_matches('/');
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -553,7 +557,7 @@ fn program(inside: &'static str, package: &str) -> Result<Bind> {
     Ok(Bind::new(from, inside))
 }
 
-/// Makes the directory, and keeps others from making a repository in it.
+/// Creates the directory, and locks it so that no other caller can create a repository in it.
 async fn lock_directory(directory: PathBuf) -> Result<File> {
     blocking(move || {
         // Parent directories are not created, because a missing one may be a disk that is not
@@ -574,8 +578,8 @@ async fn lock_directory(directory: PathBuf) -> Result<File> {
     .await
 }
 
-/// Fails if the directory holds the remains of a repository. Old versions of restic would add a new
-/// key there, which makes the remains unreadable for good.
+/// Fails if the directory contains the remains of a repository. Old versions of restic would add a
+/// new key to it, which makes the remaining data permanently unreadable.
 fn require_unused(directory: &Path) -> Result<()> {
     let is_used =
         |part: &&str| fs::read_dir(directory.join(part)).is_ok_and(|mut it| it.next().is_some());

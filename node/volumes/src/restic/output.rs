@@ -1,5 +1,5 @@
-//! What restic prints, in all versions from 0.14. It comes from a repository, so none of it is
-//! trusted.
+//! Parses restic's output, for all versions since 0.14. The output depends on a repository's
+//! contents, so none of it is trusted.
 
 use super::jail::Ended;
 use serde::Deserialize;
@@ -11,7 +11,7 @@ const GIST_CHARS_MAX: usize = 300;
 /// The maximum number of characters that are quoted from a name in a repository.
 const NAME_CHARS_MAX: usize = 255;
 
-/// How a directory, an SFTP server, a REST server and S3 say that a file is not there.
+/// The "file not found" messages of a local directory, an SFTP server, a REST server and S3.
 const ABSENT: [&str; 5] = [
     "no such file or directory",
     "file does not exist",

@@ -20,11 +20,11 @@ impl Restic {
         self
     }
 
-    /// As [`Self::exists`], for a user who waits.
+    /// Like [`Self::exists`], but with a timeout, for use while a user is waiting.
     ///
     /// # Errors
-    /// [`VolumeError::Unavailable`] if the repository does not answer within `limit`. One that
-    /// rejects the credentials has answered.
+    /// [`VolumeError::Unavailable`] if the repository does not respond within `limit`. Rejecting
+    /// the credentials counts as a response.
     pub(crate) async fn exists_within(&self, limit: Duration) -> Result<bool> {
         let call = Call::reading(&["cat", "config"], WORK_SILENCE_MAX);
         let silent = |err: VolumeError| VolumeError::Unavailable(chain(&err));
@@ -38,8 +38,8 @@ impl Restic {
         }
     }
 
-    /// Sends a file of a volume's snapshot to `chunks`. Only success means that all of it was sent,
-    /// and has its hashes.
+    /// Sends a file from a volume's snapshot to `chunks`. Only a successful return guarantees that
+    /// the whole file was sent and matches its hashes.
     pub(crate) async fn dump(
         &self,
         snapshot: &str,

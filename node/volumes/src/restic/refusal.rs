@@ -1,12 +1,13 @@
 //! Recognizes a repository that forbids deleting.
 //!
-//! The exit code does not tell: new versions of restic end with 0, and old ones first try each file
-//! again for most of a minute, while their lock keeps all backups out.
+//! The exit code does not reveal this. New versions of restic exit with 0. Old versions first retry
+//! each file for most of a minute, while their lock blocks all backups.
 
-/// How file systems, REST servers and the providers of S3 refuse, in lower case.
+/// The messages with which file systems, REST servers and S3 providers refuse a deletion, in lower
+/// case.
 const REFUSALS: [&str; 7] =
     ["denied", "forbidden", "not permitted", "not allowed", "authorized", "not entitled", "worm"];
-/// How restic begins to say that it has failed to delete a file, or a lock.
+/// The prefix of restic's message for a failure to delete a file or a lock.
 const FAILED: &str = "Remove(<";
 const FAILED_LOCK: &str = "Remove(<lock/";
 
@@ -27,9 +28,9 @@ impl Refusal {
     }
 }
 
-/// Whether no removal of backups may be tried after this output. Any failure to delete a lock
-/// counts, whatever its reason, because a removal's exclusive lock would then block all backups for
-/// good.
+/// Whether this error output means that removing backups must not be attempted. Any failure to
+/// delete a lock counts, whatever its cause, because the exclusive lock of a removal would then
+/// block all backups permanently.
 pub(super) fn rules_out_removals(error_output: &str) -> bool {
     error_output.contains(FAILED_LOCK) || Refusal::find(error_output).is_some()
 }

@@ -7,7 +7,7 @@ use shoal_model::{ContainerSpec, Labels, Task, TaskId, TaskSpec};
 use std::path::Path;
 use std::sync::Arc;
 
-/// The start of the names of the container and of the spare volumes.
+/// The name prefix of the container and of the temporary volumes.
 pub(super) const NAME_PREFIX: &str = "shoal-rehearsal-";
 /// Marks the spare volumes.
 pub(super) const LABEL: &str = "shoal.rehearsal";
@@ -66,8 +66,8 @@ pub(super) fn task(
     }
 }
 
-/// A restored volume becomes its spare, and any other an empty one. A bind stays only if it is
-/// harmless.
+/// Converts a task's mount for the test. A restored volume is replaced by its temporary volume, and
+/// any other volume by an empty one. A bind mount is kept only if it is harmless.
 fn spare_mount(order: &RestoreTestOrder, mount: &Mount, data_root: &Path) -> Option<Mount> {
     let mut mount = mount.clone();
     match &mut mount.kind {
@@ -105,8 +105,8 @@ fn spare_mount(order: &RestoreTestOrder, mount: &Mount, data_root: &Path) -> Opt
     Some(mount)
 }
 
-/// Whether a read-only bind would show live volumes, or sockets and devices, which take writes all
-/// the same.
+/// Whether a read-only bind mount would expose live volumes, or sockets and devices, which can be
+/// written to even when mounted read-only.
 fn reaches_live_data(source: &Path, data_root: &Path) -> bool {
     // Resolves the nearest ancestor that exists, because a missing path still leads through the
     // symbolic links above it.

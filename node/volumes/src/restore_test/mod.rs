@@ -31,12 +31,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// The upper limit of the disk space that a restore test must leave free, which is otherwise a
-/// tenth of the disk.
+/// A restore test must leave a tenth of the disk free, but never more than this many bytes.
 const RESERVE_BYTES_MAX: u64 = 10 << 30;
-/// The command may take this long, and another second for each MiB of data.
+/// The base timeout of the command. One second is added for each MiB of data.
 const COMMAND_TIME_MIN: Duration = Duration::from_secs(6 * 3600);
-/// The end of the command's output that is reported.
+/// The maximum number of lines reported from the end of the command's output.
 const OUTPUT_LINES_MAX: usize = 12;
 const OUTPUT_CHARS_MAX: usize = 450;
 
@@ -52,7 +51,7 @@ pub(crate) struct RestoreTester {
 type Step<T> = Result<T, RestoreTestOutcome>;
 
 impl RestoreTester {
-    /// Removes what an earlier daemon has left, in the background.
+    /// Starts a background clean-up of anything that an earlier daemon has left behind.
     pub(crate) fn start(engine: EngineHandle, runtime: EngineRuntime) -> Self {
         let restore_tester = Self { engine, runtime, queue: Arc::new(Queue::new()) };
         let this = restore_tester.clone();
@@ -87,8 +86,8 @@ impl RestoreTester {
         }
     }
 
-    /// Returns the id of the snapshot that has passed. Only the long steps can be cancelled: a
-    /// creation that is given up could still end after the clean-up.
+    /// Runs the test, and returns the id of the snapshot that passed. Only the long steps can be
+    /// cancelled, because a cancelled create request could still complete after the clean-up.
     async fn attempt(&self, order: &RestoreTestOrder, cancel: &CancellationToken) -> Step<String> {
         let data_root = &self.engine.options().data_root;
         let size_bytes =
@@ -134,8 +133,8 @@ impl RestoreTester {
         self.evaluate(&name, has_less_memory).await.map(|()| snapshot)
     }
 
-    /// Makes the container. Returns its name, and whether it has less memory than the service's
-    /// tasks may have.
+    /// Creates the container. Returns its name, and whether its memory limit is lower than that of
+    /// the service's tasks.
     async fn create(&self, order: &RestoreTestOrder) -> Step<(String, bool)> {
         let own_bytes =
             Some(order.task.spec.resources.limits.memory_bytes).filter(|bytes| *bytes > 0);
@@ -163,7 +162,7 @@ impl RestoreTester {
         Ok((name, memory_bytes != own_bytes))
     }
 
-    /// Looks at how the container has ended.
+    /// Derives the test's result from how the container exited.
     async fn evaluate(&self, name: &str, has_less_memory: bool) -> Step<()> {
         let state = self.engine.inspect(name).await.map_err(|err| unfit(&err))?.state;
         if state.interrupted || state.status.is_running() {
@@ -221,7 +220,7 @@ impl RestoreTester {
     }
 }
 
-/// What cuts a long step short.
+/// The conditions that abort a long step.
 struct Watch<'a> {
     data_root: &'a Path,
     reserve_bytes: u64,
@@ -241,7 +240,8 @@ impl Watch<'_> {
     }
 }
 
-/// The disk space that the test must leave free. Fails if that and the data don't both fit.
+/// Returns the disk space that the test must leave free. Fails if the disk has too little space for
+/// both that reserve and the data.
 fn reserve(data_root: &Path, order: &RestoreTestOrder, size_bytes: u64) -> Step<u64> {
     let disk = Space::of(data_root).unwrap_or_default();
     let reserve_bytes =
@@ -305,7 +305,8 @@ async fn empty(dir: PathBuf) -> Result<(), VolumeError> {
     .await
 }
 
-/// The part's snapshots that the repository has, the newest first. The newest must be among them.
+/// Returns those of the part's snapshots that exist in the repository, newest first. The part's
+/// newest snapshot must be among them.
 async fn known_snapshots(restic: &Restic, part: &RestoreTestPart) -> Step<Vec<Snapshot>> {
     let listed = restic
         .snapshots(&format!("{NAME}={}", part.volume), false)
@@ -315,8 +316,8 @@ async fn known_snapshots(restic: &Restic, part: &RestoreTestPart) -> Step<Vec<Sn
         let mut matches = listed.iter().filter(|snapshot| snapshot.id.starts_with(start));
         matches.next().filter(|_| matches.next().is_none()).cloned()
     };
-    // A missing backup makes this node unfit rather than failing the restore test, because it may
-    // see a different directory at the repository's path than the primary node does.
+    // If the backup is missing, this node is reported as unsuitable and the restore test does not
+    // fail. The repository's path may lead to a different directory here than on the primary node.
     if part.snapshots.first().and_then(find).is_none() {
         let location = &part.repository.location;
         return Err(RestoreTestOutcome::Unfit(format!(
@@ -327,7 +328,8 @@ async fn known_snapshots(restic: &Restic, part: &RestoreTestPart) -> Step<Vec<Sn
     Ok(part.snapshots.iter().filter_map(find).collect())
 }
 
-/// One snapshot of each list, from the newest instant that all of them have.
+/// Picks one snapshot from each list, all captured at the same instant: the newest instant that
+/// appears in every list.
 fn of_one_instant(lists: &[Vec<Snapshot>]) -> Option<Vec<&Snapshot>> {
     let (own, others) = lists.split_first()?;
     own.iter().find_map(|snapshot| {

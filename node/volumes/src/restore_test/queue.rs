@@ -2,8 +2,8 @@
 
 use shoal_spawn::semaphores::{Permit, Semaphores};
 
-/// The queue of a node's restore tests. Each stack has one place in it, however many of its volumes
-/// are due.
+/// The queue of a node's restore tests. Each stack has a single entry in the queue, however many of
+/// its volumes are due.
 pub(super) struct Queue {
     stacks: Semaphores<Option<String>>,
     node: Semaphores<()>,
@@ -14,7 +14,8 @@ impl Queue {
         Self { stacks: Semaphores::new(1), node: Semaphores::new(1) }
     }
 
-    /// Waits for the node's only turn, which lasts until the permits are dropped.
+    /// Waits for the exclusive right to run a test on this node. The caller has it until the
+    /// permits are dropped.
     pub(super) async fn turn(&self, stack: Option<String>) -> [Permit; 2] {
         [self.stacks.take(stack).await, self.node.take(()).await]
     }

@@ -13,7 +13,7 @@ use shoal_model::volume::policy::KEEP_ALL_FOR_DEFAULT;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// The next inventory. `listed` has the oldest snapshot first.
+/// Computes the updated inventory. `listed` is sorted oldest first.
 pub(super) fn compare(
     catalog: &Catalog,
     listed: &[Seen],
@@ -28,8 +28,8 @@ pub(super) fn compare(
     let ids: BTreeSet<_> = listed.iter().map(|seen| seen.snapshot).collect();
     let noted = before.missing.iter().chain(&before.present).copied();
     let mut missing = Vec::from_iter(noted.filter(|noted| !ids.contains(&noted.snapshot)));
-    // Unknown snapshots count towards the retention here, because whoever has made them has removed
-    // older ones by the same retention.
+    // Unknown snapshots count towards the retention here, because the cluster that created them has
+    // removed older snapshots under the same retention policy.
     let all = made_by(Maker::ThisCluster).chain(made_by(Maker::Unknown));
     let all = all.chain(missing.iter().map(|noted| (noted.at, noted.snapshot)));
     let owed = kept(all.collect(), keep, now);
@@ -49,7 +49,7 @@ pub(super) fn compare(
     }
 }
 
-/// The least that a removal of old backups leaves.
+/// Returns the minimum set of snapshots that any removal of old backups keeps.
 fn kept(mut all: Vec<(Timestamp, ShortId)>, keep: Retention, now: Timestamp) -> BTreeSet<ShortId> {
     all.sort_by_key(|entry| Reverse(*entry));
     let future_count = all.partition_point(|(at, _)| *at > now.plus(CLOCK_ERROR_MAX));
@@ -59,8 +59,9 @@ fn kept(mut all: Vec<(Timestamp, ShortId)>, keep: Retention, now: Timestamp) -> 
     all.into_iter().chain(by_count).map(|(_, snapshot)| snapshot).collect()
 }
 
-/// As many snapshots as fit into a backup catalog, and the time up to which some are left out. The
-/// oldest is among them, because a bucket's lifecycle rule deletes that one first.
+/// Returns as many snapshots as fit into a backup catalog, and the time up to which snapshots may
+/// have been omitted. The oldest snapshot is always included, because a bucket's lifecycle rule
+/// deletes it first.
 fn sample(oldest_first: Vec<Noted>) -> (Vec<Noted>, Timestamp) {
     const HALF: usize = NOTED_MAX / 2;
     if oldest_first.len() <= NOTED_MAX {

@@ -29,11 +29,12 @@ const RESTORED: &str = "restored";
 const DISPUTED: &str = "disputed";
 const NEW_ADDRESS: &str = "new-address";
 
-/// After the clock was set by more than [`CLOCK_ERROR_MAX`], no backup is removed for this long.
+/// How long backup removal is suspended after the clock has jumped by more than
+/// [`CLOCK_ERROR_MAX`].
 const PAUSE_AFTER_JUMP: Duration = Duration::from_secs(24 * 3600);
 
-/// There is one wall clock, so the backups of volumes and those of the cluster share what is known
-/// about it.
+/// Detects jumps of the wall clock. There is only one such clock, so volume backups and cluster
+/// backups share this state.
 static CLOCK: Mutex<ClockWatch> = Mutex::new(ClockWatch::new(CLOCK_ERROR_MAX));
 static FIRST_LOOK: LazyLock<Instant> = LazyLock::new(Instant::now);
 
@@ -83,7 +84,7 @@ pub(crate) enum Obstacle {
     Unknown(Sighting),
     #[error("the volume was reverted to a snapshot from before {0}: see `shoal status`")]
     Forgotten(Sighting),
-    /// Pruning would destroy the data of snapshots that can still be brought back.
+    /// Snapshots are missing. They may still be recoverable, and pruning would destroy their data.
     #[error("the repository lacks {0} that this cluster has made: see `shoal status`")]
     Missing(Sighting),
     #[error("this node's clock has jumped within the last day; check that it is right")]
@@ -121,14 +122,14 @@ pub(crate) async fn check(
     Ok(CheckOutcome { inventory: review.inventory(), ..outcome })
 }
 
-/// The doubt that the maker of a snapshot has written into it.
+/// Returns the caveat that was recorded in a snapshot's tags when it was created.
 pub(crate) fn caveat(snapshot: &Snapshot) -> Option<Caveat> {
     let restored_at = snapshot.tag(RESTORED).and_then(|text| Timestamp::from_rfc3339(&text));
     restored_at.map(Caveat::Restored).or_else(|| snapshot.tag(DISPUTED).map(|_| Caveat::Disputed))
 }
 
-/// Whether the wall clock has jumped lately. The daemon calls this at its start too, to have a
-/// reading to compare with.
+/// Whether the wall clock has jumped recently. The daemon also calls this at startup, to take a
+/// baseline reading.
 pub(crate) fn is_clock_in_doubt() -> bool {
     let elapsed = FIRST_LOOK.elapsed();
     let mut clock = CLOCK.lock();
@@ -170,8 +171,9 @@ impl Review {
         review
     }
 
-    /// The backups that the disk has made and no longer knows of. A move, a restore and a failover
-    /// begin a new epoch, whose data has made none.
+    /// Finds backups that were made from this disk, but are newer than the disk's own note of its
+    /// last backup. A move, a restore or a failover begins a new epoch, whose data has no backups
+    /// yet.
     fn newer_than(&self, on_disk: DiskNote) -> Option<Sighting> {
         let noted =
             self.catalog.inventory.disk_note.filter(|noted| noted.epoch == on_disk.epoch)?;
@@ -180,17 +182,17 @@ impl Review {
         Sighting::of(newer.map(|seen| (seen.at, seen.snapshot)))
     }
 
-    /// If another node may have made the last backups and none of them is here, each node is
-    /// assumed to have its own directory.
+    /// If the last backups may have been made by another node and none of them is found here, each
+    /// node is assumed to have its own repository directory.
     fn is_another_directory(&self, node_id: NodeId) -> bool {
         let Inventory { present, directory_of, .. } = &self.catalog.inventory;
         let is_noted = |seen: &Seen| present.iter().any(|noted| noted.snapshot == seen.snapshot);
         *directory_of != Some(node_id) && !present.is_empty() && !self.seen().iter().any(is_noted)
     }
 
-    /// Records that the repository is the directory of `node_id`. If that is a different directory
-    /// than before, the noted snapshots don't count as missing, and older ones are accepted,
-    /// because this node may have made them earlier.
+    /// Records that the repository is a directory on `node_id`. If that is a different directory
+    /// than before, the snapshots in the catalog don't count as missing. Older snapshots are
+    /// accepted, because this node may have created them earlier.
     fn enter_directory(&mut self, node_id: NodeId) {
         if self.is_another_directory(node_id) {
             let Inventory { present, missing, accepted_until, .. } = &mut self.catalog.inventory;
@@ -200,8 +202,8 @@ impl Review {
         self.catalog.inventory.directory_of = Some(node_id);
     }
 
-    /// The tag that the next snapshot needs, if its data may not be the real one. It warns anyone
-    /// who restores without the backup catalog.
+    /// Returns the caveat tag for the next snapshot, if its data may not be the authoritative data.
+    /// The tag warns anyone who restores without the backup catalog.
     pub(crate) fn caveat_tag(&self) -> Option<String> {
         if let Some(Hold::Restored(at)) = self.hold {
             return Some(format!("{RESTORED}={}", at.rfc3339()));
@@ -239,8 +241,8 @@ impl Review {
             .or(has_jumped.then_some(Obstacle::ClockJumped))
     }
 
-    /// The snapshots that this cluster has made or accepted, the oldest first. It removes no
-    /// others, and no others count towards its retention.
+    /// Returns the snapshots that this cluster has created or accepted, oldest first. Other
+    /// snapshots are never removed, and don't count towards the retention.
     pub(crate) fn own(&self) -> impl Iterator<Item = &Snapshot> {
         self.listed.iter().flatten().filter(|snapshot| {
             seen(snapshot).is_some_and(|seen| self.catalog.maker_of(&seen) == Maker::ThisCluster)

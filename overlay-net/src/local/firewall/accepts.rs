@@ -1,8 +1,9 @@
 //! Lets this daemon's traffic through other programs' chains. An accept in our own tables does not
 //! overrule their drops.
 //!
-//! Only rules with our comment are ever added to such a chain, or removed from it. firewalld is
-//! asked instead, because since version 2.2 the kernel lets nobody else change its table.
+//! Only rules that carry our comment are ever added to such a chain, or removed from it. With
+//! firewalld, the changes are requested from firewalld itself, because since version 2.2 the kernel
+//! lets no other program change its table.
 
 use super::decisions::Decisions;
 use super::gate::OwnLink;
@@ -22,7 +23,7 @@ const FIREWALL_CMD_POLL: Duration = Duration::from_millis(20);
 
 /// The traffic that other programs' chains must let through.
 pub(super) struct Accepts<'a> {
-    /// The start of our rules' comments.
+    /// The prefix of our rules' comments.
     pub(super) mark: String,
     pub(super) names: &'a LinkNames,
     /// The interfaces whose traffic is accepted. If there are none, our rules are only removed.
@@ -32,8 +33,8 @@ pub(super) struct Accepts<'a> {
 }
 
 impl Accepts<'_> {
-    /// Makes our rules in each chain exactly those that it needs. A chain that refuses doesn't stop
-    /// the others.
+    /// Reconciles our rules in each chain with the rules that the chain needs. A failure in one
+    /// chain doesn't stop the others.
     pub(super) fn settle(
         &self,
         firewall: &Firewall,
@@ -103,7 +104,8 @@ fn drops_by_default(table: &Table, base: &BaseChain, input: Link) -> bool {
     })
 }
 
-/// Those of `links` whose traffic firewalld does not forward. `None`: firewalld is not running.
+/// Returns the `links` whose traffic firewalld does not forward, or `None` if firewalld is not
+/// running.
 pub(super) fn stopped_by_firewalld(firewall: &Firewall, links: &[OwnLink]) -> Option<Vec<OwnLink>> {
     let (table, base) =
         firewall.chains(Hook::Forward).find(|(table, _)| table.is_of_firewalld())?;

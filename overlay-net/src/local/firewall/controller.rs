@@ -1,4 +1,5 @@
-//! Keeps the gate and the accept rules in line with the host's firewall while that changes.
+//! Keeps the gate (our copy of the host firewall's input rules) and our accept rules in sync with
+//! the host's firewall as it changes.
 
 use super::accepts::{self, Accepts};
 use super::gate::{self, Gate, OwnLink};
@@ -16,7 +17,8 @@ use std::time::{Duration, Instant};
 /// The firewall is read again after this time even if the rule set's generation is unchanged,
 /// because new interfaces and expired set elements don't change it.
 const READ_AGAIN: Duration = Duration::from_secs(10);
-/// How long the gate outlasts a firewall. `ufw reload` turns the firewall off for a moment.
+/// How long the gate is kept after its firewall has disappeared. `ufw reload` turns the firewall
+/// off for a moment.
 const RELOAD_GRACE: Duration = Duration::from_secs(3);
 
 /// Keeps this daemon's rules in line with the host's firewall. Cheap to clone. All methods block.
@@ -36,9 +38,9 @@ struct State {
     /// after it has removed them.
     links: Vec<OwnLink>,
     gate: Gate,
-    /// The generation of the rule set before the last complete round, and the time of that round.
+    /// The generation of the rule set before the last complete sync, and the time of that sync.
     read: Option<(u32, Instant)>,
-    /// Since when the gate has chains whose firewall is gone.
+    /// The time since which the gate has contained chains whose firewall is gone.
     outlived: Option<Instant>,
     /// The interfaces that firewalld last refused to trust, and when. Each attempt starts a Python
     /// program.
@@ -75,8 +77,8 @@ impl FirewallController {
         Self(Arc::new(Shared { tag, manage, open_published_ports, state: Mutex::default() }))
     }
 
-    /// Follows changes of the firewall. If nothing in nftables has changed, this costs one request
-    /// to the kernel. Whoever writes a table that publishes ports calls this first.
+    /// Syncs with changes of the host's firewall. If nothing in nftables has changed, this costs
+    /// one request to the kernel. Call it before writing any table that publishes ports.
     ///
     /// # Errors
     /// The rules can't be read, or the gate can't be written. The gate then stays as it was.
@@ -90,7 +92,8 @@ impl FirewallController {
         Ok(())
     }
 
-    /// Whether [`Self::follow`] is known to have nothing to do. Unlike that, this does not block.
+    /// Whether [`Self::follow`] is known to have nothing to do. Unlike `follow`, this does not
+    /// block.
     pub fn is_current(&self) -> bool {
         self.0
             .state
@@ -98,9 +101,9 @@ impl FirewallController {
             .is_some_and(|mut state| matches!(state.unread_generation(), Ok(None)))
     }
 
-    /// Sentences about chains that stop containers' traffic, about ports that are closed, and about
-    /// rules that don't protect `published`. Programs of the host listen on `served`, so all rules
-    /// apply there.
+    /// Returns warnings about chains that block containers' traffic, about closed ports, and about
+    /// rules that don't protect the `published` ports. The `served` ports belong to host processes,
+    /// so all rules apply to them.
     pub fn warnings(&self, published: &[ListenPort], served: &[ListenPort]) -> Vec<String> {
         let firewall = match self.follow().and_then(|()| Firewall::read()) {
             Ok(firewall) => firewall,
@@ -128,7 +131,7 @@ impl FirewallController {
         warnings
     }
 
-    /// Names the daemon's bridges, and follows the firewall.
+    /// Sets the names of the daemon's bridges, and syncs with the firewall.
     pub(crate) fn set_bridges<'a>(
         &self,
         bridges: impl Iterator<Item = &'a str>,

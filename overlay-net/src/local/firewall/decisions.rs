@@ -1,5 +1,5 @@
-//! Flattens a firewall's chain, with all chains that it leads to, into one list of decisions for
-//! new connections. Pure.
+//! Flattens a firewall chain, and all chains that it jumps to, into one list of decisions for new
+//! connections. Pure.
 
 use super::expressions::{self, Action, Outcome, Unreadable};
 use super::flows::{Condition, Field, Flows, Ranges, port_span, span};
@@ -8,15 +8,16 @@ use super::tables::{BaseChain, Table};
 use crate::nft::Family;
 use std::collections::BTreeSet;
 
-/// Bounds on the rules that one walk runs, on the decisions that it lists, and on nested jumps (the
-/// kernel allows 16). Connections that a walk has not decided by then count as dropped.
+/// Limits on the rules that one traversal evaluates, on the decisions that it lists, and on nested
+/// jumps (the kernel allows 16). Connections that are still undecided when a limit is reached count
+/// as dropped.
 const RULES_MAX: usize = 50_000;
 const VERDICTS_MAX: usize = 4_096;
 const DEPTH_MAX: usize = 32;
 const SKIPPED_MAX: usize = 256;
 
-/// A firewall chain, flattened into a list of decisions. Of those that match a connection, the
-/// first counts. The last one matches all connections.
+/// A firewall chain, flattened into a list of decisions. The first decision that matches a
+/// connection applies. The last decision matches all connections.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Decisions {
     /// Connections, and whether they are accepted.
@@ -25,12 +26,12 @@ pub(super) struct Decisions {
     pub(super) path: Vec<String>,
     /// At most [`SKIPPED_MAX`] rules that could not be read, and might drop a connection.
     skipped: Vec<Skipped>,
-    /// At most [`SKIPPED_MAX`] rules that were read, and drop the packet. The decisions skip those
-    /// that drop only later packets.
+    /// At most [`SKIPPED_MAX`] rules that were understood, and that drop the packet. Rules that
+    /// drop only later packets of a connection are not reflected in the decisions.
     dropping: Vec<Skipped>,
 }
 
-/// A rule that the decisions don't follow.
+/// A rule that is not reflected in the decisions.
 #[derive(Debug, Clone)]
 pub(super) struct Skipped {
     pub(super) chain: String,
@@ -38,9 +39,9 @@ pub(super) struct Skipped {
     pub(super) index: usize,
     /// What could not be read, in words for the user.
     pub(super) expression: String,
-    /// The connections that it might drop, going by its other expressions.
+    /// The connections that the rule might drop, based on its other expressions.
     connections: Condition,
-    /// The ports at which earlier rules have decided about every connection.
+    /// The ports for which earlier rules have already decided every connection.
     decided_ports: Ranges,
 }
 
@@ -71,7 +72,7 @@ impl Decisions {
         if !is_complete {
             found.verdicts.push((Flows::any(), undecided.is_some() && base.policy_accepts));
         }
-        // Decisions just before the last that agree with it change nothing.
+        // Decisions that directly precede the last one and have the same result are redundant.
         while let [.., (_, before), (_, last)] = found.verdicts[..]
             && before == last
         {
@@ -80,8 +81,9 @@ impl Decisions {
         found
     }
 
-    /// The rules that might drop packets to the port, and that these decisions don't follow.
-    /// `later` is the result of the same chain for a later packet. A rule may be listed twice.
+    /// Returns the rules that might drop packets to the port, but are not reflected in these
+    /// decisions. `later` is the result of the same chain for a later packet of the connection. A
+    /// rule may be listed twice.
     pub(super) fn skipped_at<'a>(&'a self, port: u16, later: &'a Self) -> Vec<&'a Skipped> {
         let drops_first = |rule: &Skipped| {
             let is_same = |other: &Skipped| other.index == rule.index && other.chain == rule.chain;
@@ -99,7 +101,7 @@ impl Decisions {
         self.verdicts.iter().all(|(_, accepted)| *accepted)
     }
 
-    /// Whether connections that no rule names are dropped.
+    /// Whether connections that match no rule are dropped.
     pub(super) fn drops_by_default(&self) -> bool {
         self.verdicts.last().is_some_and(|(_, accepted)| !accepted)
     }
@@ -115,7 +117,8 @@ impl Decisions {
         deciding.is_some_and(|(_, accepted)| *accepted)
     }
 
-    /// Whether a rule for this port names its clients: it accepts a few, or drops all but a few.
+    /// Whether a rule restricts this port to specific clients, by accepting only a few or by
+    /// dropping all but a few.
     pub(super) fn restricts(&self, port: u16) -> bool {
         let names_clients = |(flows, accepted): &(Flows, bool)| {
             let sources = flows.get(Field::Source);
@@ -152,10 +155,11 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Lists the decisions of a chain for the connections `live`. `None`: a bound was reached.
+    /// Appends a chain's decisions for the connections in `live`. Returns `None` if a limit was
+    /// reached.
     ///
-    /// Connections that got a decision may stay in `live`, since only their first decision counts.
-    /// Those that leave the chain without one must be taken out.
+    /// Connections that already have a decision may stay in `live`, since only their first decision
+    /// applies. Connections that leave the chain without a decision must be removed from it.
     fn chain(&mut self, name: &str, mut live: Condition, depth: usize) -> Option<()> {
         if depth > DEPTH_MAX {
             return None;
@@ -200,8 +204,8 @@ impl Walk<'_> {
         Some(())
     }
 
-    /// Notes an unreadable rule if it might drop one of the connections `live`. `assumed` is what
-    /// the decisions take the rule to do.
+    /// Records an unreadable rule if it might drop one of the connections in `live`. `assumed` is
+    /// what the decisions assume that the rule does.
     fn note_skipped(
         &mut self,
         chain: &str,
@@ -244,7 +248,7 @@ impl Walk<'_> {
         self.found.skipped.push(rule);
     }
 
-    /// Describes the rule at which the walk is.
+    /// Describes the rule that is currently being evaluated.
     fn skipped(
         &self,
         chain: &str,

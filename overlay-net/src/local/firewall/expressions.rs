@@ -1,9 +1,9 @@
 //! Runs one rule of a firewall on a [`Packet`]: which connections it matches, and what it does with
 //! them. Pure.
 //!
-//! A rule that depends on anything else, such as the time or a client's recent connections, matches
-//! nothing, and is returned as [`Unreadable`]. The numbers of attributes are those of the kernel's
-//! `nf_tables.h`.
+//! A rule that depends on anything other than the packet, such as the time or a client's recent
+//! connections, matches nothing and is returned as [`Unreadable`]. Attribute numbers come from the
+//! kernel's `nf_tables.h`.
 
 use super::flows::Condition;
 use super::iptables;
@@ -12,9 +12,9 @@ use super::tables::{ForeignRule, Table};
 use crate::nft::attributes;
 use crate::nft::listing::{field, number, text};
 
-/// The `verdict` register, and four of 16 bytes.
+/// The total size of the registers: the `verdict` register and four data registers, 16 bytes each.
 const REGISTER_BYTES: usize = 80;
-/// The flag that inverts a lookup, or makes a limit match what is over it.
+/// The flag that inverts a lookup, or makes a limit match the packets that exceed it.
 const INVERTED: u32 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,8 +55,8 @@ pub(super) fn run(table: &Table, rule: &ForeignRule, packet: &Packet) -> Outcome
     Outcome { results: run_with(table, rule, packet, |_| true).results, ..certain }
 }
 
-/// The flattened decisions assume that a packet has no mark, and exceeds no limit. If the
-/// expression relies on that, this names it for the user.
+/// The flattened decisions assume that a packet has no mark and exceeds no limit. If the expression
+/// depends on that assumption, returns a name for the expression to show to the user.
 fn assumption(expression: &[u8]) -> Option<&'static str> {
     const KEY_MARK: u32 = 3;
     let data = field(expression, &[2]);

@@ -17,9 +17,9 @@ impl Field {
 
 /// Ranges of numbers that are sorted, and neither overlap nor touch.
 ///
-/// A value's bytes are the *high* bytes of its number, and it covers all numbers that begin so.
-/// Ports and the addresses of both families therefore share one arithmetic, and "any value" is the
-/// same for all.
+/// A value's bytes form the *high* bytes of its number, and the value covers all numbers with that
+/// prefix. So ports, IPv4 addresses and IPv6 addresses all use the same arithmetic, and have the
+/// same representation of "any value".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Ranges(Vec<Span>);
 
@@ -126,8 +126,8 @@ impl Condition {
         Self(Vec::from_iter(holds.then(Flows::any)))
     }
 
-    /// The union of these sets. Sets that limit only the same one field are merged, so a long list
-    /// of addresses stays one set.
+    /// Returns the union of these sets. Sets that each restrict only one field, and the same one,
+    /// are merged, so that a long list of addresses stays one set.
     pub(super) fn any_of(all: impl IntoIterator<Item = Flows>) -> Self {
         let mut single = Field::ALL.map(|_| Vec::new());
         let mut rest = Vec::new();

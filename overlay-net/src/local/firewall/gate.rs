@@ -1,8 +1,8 @@
-//! The gate: a table of ours that gives a connection to a published port the decision that the
-//! firewall's input chains would give it. Pure.
+//! The gate: our nftables table that accepts or drops a connection to a published port exactly as
+//! the input chains of the host's firewall would. Pure.
 //!
-//! It does not depend on what is published, so a new port is never open before the gate knows of
-//! it.
+//! The gate does not depend on which ports are published, so a newly published port is never left
+//! unprotected.
 
 use super::decisions::Decisions;
 use super::flows::{Field, Flows, Ranges};
@@ -18,11 +18,11 @@ use crate::nft::{
 use crate::plan::{GROUP_BITS, GROUP_MASK};
 use std::collections::BTreeMap;
 
-/// For each input chain that drops something in one family, by a name for it: the chains that
-/// repeat it.
+/// Our chains that mirror each input chain that drops something in one family, keyed by a name for
+/// that input chain.
 pub(super) type Gate = BTreeMap<String, BTreeMap<String, ChainModel>>;
 
-/// One of this daemon's interfaces, or all whose names start alike.
+/// One of this daemon's interfaces, or all of its interfaces with a common name prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum OwnLink {
     Named(String),
@@ -96,8 +96,8 @@ pub(super) fn plan(firewall: &Firewall, own: &[OwnLink]) -> Gate {
     gate
 }
 
-/// Sends new connections from outside that NAT has led to one of our interfaces to the chain
-/// `ports`.
+/// Returns rules that jump to the chain `ports` for new external connections that NAT has directed
+/// to one of our interfaces.
 fn entrance(family: Family, own: &[OwnLink], ports: &str) -> Vec<Rule> {
     let of_member_beside = Rule::default()
         .with(Expr::meta(Meta::InputGroup, REG0))
@@ -127,8 +127,8 @@ fn verdicts(table: &Table, base: &BaseChain, family: Family, link: &Link) -> Vec
     rules
 }
 
-/// Rules that together match `flows`. NAT has changed the destination by now, so they ask
-/// connection tracking for the original one.
+/// Returns rules that together match `flows`. NAT has already changed the destination at this
+/// point, so the rules read the original destination from conntrack.
 fn matching(family: Family, transport: Transport, flows: &Flows) -> Vec<Rule> {
     let [sources, destinations, ports] = Field::ALL.map(|field| flows.get(field));
     let mut rule = Rule::default().family(family).protocol(transport.number());

@@ -15,7 +15,7 @@ const CONNTRACK_STATES: usize = 150;
 const BY_STATE: u16 = 1;
 const STATE_ALIAS: u16 = 1 << 13;
 
-/// The connections that a match lets go on. `None`: the match is not understood.
+/// Returns the connections that satisfy a match, or `None` if the match is not understood.
 pub(super) fn condition(
     name: &str,
     revision: u32,

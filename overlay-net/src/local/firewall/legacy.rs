@@ -51,7 +51,7 @@ static FAMILIES: [Family; 2] = [
     },
 ];
 
-/// The programs, such as `ip6tables-legacy`, in which the policy of the chain at `hook` is to drop.
+/// Returns the programs, such as `ip6tables-legacy`, whose chain at `hook` has a drop policy.
 pub(super) fn dropping(hook: Hook) -> impl Iterator<Item = String> {
     programs(move |table| table.drops_by_policy(hook))
 }
@@ -80,7 +80,8 @@ impl FilterTable {
         target.and_then(|target| number(&self.rules, target + TARGET_VERDICT)) == Some(DROP)
     }
 
-    /// Follows `INPUT` and the chains that it jumps to. `None`: the table is cut short.
+    /// Whether `INPUT`, or a chain that it jumps to, has a rule that drops. Returns `None` if the
+    /// table is truncated.
     fn has_drop_rule(&self) -> Option<bool> {
         let short = |offset| Some(u16::from_ne_bytes(*self.rules.get(offset..)?.first_chunk()?));
         let of_input = |field| Some(number(&self.info, field + 4 * Hook::Input as usize)? as usize);

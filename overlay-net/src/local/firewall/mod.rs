@@ -2,9 +2,9 @@
 //! docs/reference/firewalls.md.
 //!
 //! A connection to a published port is translated and forwarded, so the firewall's input rules
-//! never see it. This module reads those rules from the kernel, and repeats their decisions in a
-//! forward chain of our own (`gate`). It also lets the traffic of containers through chains that
-//! would drop it (`accepts`). It never opens a port to other machines.
+//! never see it. This module reads those rules from the kernel, and mirrors their decisions in a
+//! forward chain of our own (`gate`). It also lets containers' traffic through chains that would
+//! drop it (`accepts`). It never opens a port to other machines.
 
 mod accepts;
 mod controller;

@@ -1,5 +1,6 @@
-//! The first packet of a new connection, as a firewall's rules see it. Its addresses and its port
-//! are left open. A later packet is only used to find rules that users must be warned of.
+//! The first packet of a new connection, as a firewall's rules see it. Its addresses and port are
+//! symbolic, and stand for any value. Later packets are modelled only to find rules that users must
+//! be warned about.
 
 use super::flows::{Condition, Field, Flows, Ranges, span};
 use crate::Transport;
@@ -34,7 +35,7 @@ impl Position {
     }
 }
 
-/// A network interface. The default stands for any that no rule names.
+/// A network interface. The default value stands for any interface that no rule mentions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Link {
     pub(super) name: String,
@@ -68,7 +69,7 @@ pub(super) fn known(bytes: &[u8]) -> Vec<Byte> {
 }
 
 impl Packet {
-    /// A first packet between interfaces that no rule names.
+    /// Creates the first packet of a connection between interfaces that no rule mentions.
     pub(super) fn new(family: Family, transport: Transport) -> Self {
         Self {
             family,
@@ -133,9 +134,9 @@ impl Packet {
     }
 }
 
-/// The connections for which `operand` is from `first` to `last`. An operand of several fields is
-/// compared field by field. `None`: that depends on something unknown, or on a mask that is not a
-/// prefix.
+/// Returns the connections for which `operand` lies between `first` and `last`. An operand with
+/// several fields is compared field by field. Returns `None` if the result depends on something
+/// unknown, or on a mask that is not a prefix.
 pub(super) fn between(operand: &[Byte], first: &[u8], last: &[u8]) -> Option<Condition> {
     let same_field = |a: &Byte, b: &Byte| match (a, b) {
         (Byte::Open { .. }, Byte::Open { index, .. }) => *index != 0,

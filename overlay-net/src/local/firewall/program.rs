@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 /// The file that Debian's `nftables.service` loads.
 pub const NFTABLES_CONF: &str = "/etc/nftables.conf";
 
-/// A chain of nftables. It is displayed as `nft` takes it: `inet filter input`.
+/// An nftables chain. It is displayed in `nft` syntax: `inet filter input`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChainName {
     /// `inet`, `ip` or `ip6`.
@@ -23,7 +23,7 @@ impl ChainName {
     }
 
     /// Whether a line that adds a rule to this chain can be appended to `conf`. If the file doesn't
-    /// define the chain, such a line keeps all of it from loading.
+    /// define the chain, such a line prevents the whole file from loading.
     fn is_defined_in(&self, conf: &str) -> bool {
         let lines = conf.lines().map(|line| line.split('#').next().unwrap_or_default());
         let words = lines.flat_map(|line| line.split([' ', '\t', '{']));
@@ -81,8 +81,8 @@ impl Program {
         }
     }
 
-    /// The shell command that opens these ports. With ufw, firewalld and [`NFTABLES_CONF`] it
-    /// outlasts a reboot.
+    /// Returns the shell command that opens these ports. With ufw, firewalld and [`NFTABLES_CONF`],
+    /// the change persists across reboots.
     pub fn open_command(&self, transport: Transport, ports: &RangeInclusive<u16>) -> String {
         let dash = spell(ports, '-');
         let colon = spell(ports, ':');

@@ -1,4 +1,4 @@
-//! The firewall as it is now, and what users are told about it.
+//! Reads the current state of the host's firewall, and builds the warnings that users see about it.
 
 use super::decisions::{Decisions, Skipped};
 use super::legacy;
@@ -12,16 +12,16 @@ use shoal_model::spec::PortConfig;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Warnings about ports in one answer.
+/// The maximum number of port warnings in one response.
 const WARNINGS_MAX: usize = 16;
-/// The port that is checked against the firewall in place of one that Shoal or the kernel will
-/// choose later.
+/// A placeholder port that is checked against the firewall when Shoal or the kernel will choose the
+/// real port later.
 const CHOSEN_PORT: u16 = 32_767;
 
 /// A port of this machine that other machines should reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListenPort {
-    /// The unspecified address stands for all.
+    /// The listen address. The unspecified address means all addresses.
     pub address: IpAddr,
     pub transport: Transport,
     /// Zero: a free port will be chosen later.
@@ -43,7 +43,8 @@ impl ListenPort {
     }
 }
 
-/// A reading of other programs' rules in the calling thread's network namespace.
+/// A point-in-time view of other programs' firewall rules in the calling thread's network
+/// namespace.
 pub struct Firewall {
     tables: Vec<Table>,
     /// The interface of each address, apart from link-local ones.
@@ -71,13 +72,13 @@ impl Firewall {
         inbound.filter(|(_, it)| it.drops_by_default()).map(|(program, _)| program).collect()
     }
 
-    /// The programs that keep other machines from a port. One that a rule opens to certain clients
-    /// counts as open.
+    /// Returns the programs that block other machines from reaching a port. A port that a rule
+    /// opens to certain clients counts as open.
     pub fn closing(&self, port: ListenPort) -> Vec<Program> {
         closing(&self.inbound(port.address, port.transport), port.port)
     }
 
-    /// Whom the strictest chain lets through to a TCP port of a program of the host.
+    /// Returns which clients the strictest chain allows to reach a TCP port of a host process.
     pub fn access(&self, port: u16) -> PortAccess {
         let inbound = self.inbound(Ipv4Addr::UNSPECIFIED.into(), Transport::Tcp);
         let each = inbound.iter().map(|(_, decisions)| {
@@ -90,8 +91,8 @@ impl Firewall {
         each.max().unwrap_or(PortAccess::Open)
     }
 
-    /// A sentence for each run of consecutive ports that are closed, with the command that opens
-    /// it. At most 16.
+    /// Returns a warning for each range of consecutive closed ports, with the command that opens
+    /// the range. At most 16 are returned.
     pub fn closed_ports(&self, ports: impl IntoIterator<Item = ListenPort>) -> Vec<String> {
         let ports: BTreeSet<_> =
             ports.into_iter().filter(|port| !port.address.is_loopback()).collect();
@@ -113,8 +114,8 @@ impl Firewall {
         warnings
     }
 
-    /// A sentence for each rule that can't be read and might drop connections to one of the ports,
-    /// which are open in spite of it. At most 16.
+    /// Returns a warning for each unreadable rule that might drop connections to one of the ports,
+    /// which stay open despite that rule. At most 16 are returned.
     pub fn skipped_rules(&self, published: &[ListenPort]) -> Vec<String> {
         let exposed = published.iter().filter(|port| !port.address.is_loopback());
         let ports = Vec::from_iter(exposed.copied().collect::<BTreeSet<_>>());
@@ -131,8 +132,8 @@ impl Firewall {
         warnings.take(WARNINGS_MAX).collect()
     }
 
-    /// The first packets of connections to an address, by each family and interface that leads
-    /// there.
+    /// Returns the first packet of a connection to an address, for each family and interface
+    /// through which the address is reached.
     fn packets_to(&self, address: IpAddr, transport: Transport) -> Vec<Packet> {
         let packet =
             |family, link: &Link| Packet { input: link.clone(), ..Packet::new(family, transport) };
@@ -170,8 +171,8 @@ impl Firewall {
         found
     }
 
-    /// A sentence for each table of iptables-legacy that has a rule that drops, if a port is
-    /// published that it might be meant for.
+    /// Returns a warning for each iptables-legacy table that contains a drop rule, if a port that
+    /// the rule might be meant for is published.
     pub fn legacy_rule_warnings(published: &[ListenPort]) -> Vec<String> {
         if published.iter().all(|port| port.address.is_loopback()) {
             return Vec::new();
@@ -186,8 +187,8 @@ impl Firewall {
         warnings.collect()
     }
 
-    /// A sentence for each chain of iptables-legacy whose policy is to drop. Its rules can be
-    /// neither read nor changed.
+    /// Returns a warning for each iptables-legacy chain with a drop policy. The rules of such a
+    /// chain can be neither read nor changed.
     pub fn legacy_warnings() -> Vec<String> {
         let input = legacy::dropping(Hook::Input).map(|program| {
             format!(

@@ -9,8 +9,8 @@ use crate::nft::listing::{
 use crate::nft::{Attrs, FAMILY_INET, Family, NftError, attributes};
 use std::collections::BTreeMap;
 
-/// The most elements of a set that are read; a larger set counts as not understood. Such sets are
-/// block lists, and each change of one would rewrite the gate.
+/// The maximum number of elements read from a set. A larger set counts as not understood. Such sets
+/// are block lists, and every change to one would cause the gate to be rewritten.
 const SET_ELEMENTS_MAX: usize = 4_096;
 const TABLE_DORMANT: u32 = 1;
 
@@ -140,9 +140,9 @@ fn read_table(family: u8, name: String, bases: Vec<BaseChain>) -> Result<Table, 
     Ok(Table { family, name, bases, chains, sets })
 }
 
-/// The kernel lists a range as two elements, of which the second is the key behind it. A range of
-/// several fields is one element with two keys. The catch-all element has no key, and comes last
-/// here.
+/// Parses the elements of a set. The kernel lists a range as two elements, where the second is the
+/// first key after the range. A range over several fields is one element with two keys. The
+/// catch-all element has no key, and is returned last.
 fn elements(messages: &[Vec<u8>]) -> Option<Vec<SetElement>> {
     const INTERVAL_END: u32 = 1;
     /// `NFT_DATA_VALUE_MAXLEN`.

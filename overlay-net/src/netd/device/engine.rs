@@ -23,20 +23,20 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// Batches that are taken from one side before the other one has its turn.
+/// The maximum number of batches read from one side of the device before the other side is served.
 const BATCHES_PER_TURN: usize = 32;
-/// How often sessions' timers are looked at.
+/// How often the sessions' timers are checked.
 const TIMER_PERIOD: Duration = Duration::from_millis(250);
 /// How long a peer without a session is given to answer a handshake.
 const HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
-/// Handshakes that are begun per timer period because there is no session; the rest waits for its
-/// turn.
+/// The maximum number of handshakes started per timer period for peers without a session. The
+/// remaining peers wait for a later period.
 const HANDSHAKES_PER_PERIOD: usize = 25;
 /// Bytes that WireGuard adds to a packet.
 const DATA_OVERHEAD: usize = 32;
 /// Buffer space for any non-data message.
 const MESSAGE_SPACE: usize = 256;
-/// Bytes that one read from a socket or the TUN device may give.
+/// The maximum number of bytes that one read from a socket or the TUN device can return.
 const BATCH_BYTES_MAX: usize = 65_536 + VNET_BYTES;
 const DATA_MESSAGE: u8 = 4;
 
@@ -222,8 +222,7 @@ impl Engine {
 
     /// Executes pending commands; returns whether one of them was to exit.
     fn obey(&mut self) -> bool {
-        // The counter only says that there is something in the queue; it may have been read
-        // already.
+        // The counter only signals that the queue is not empty, and it may have been read already.
         if let Err(errno) = self.wake.read() {
             tracing::trace!(%errno, "woken twice");
         }
@@ -359,7 +358,7 @@ impl Engine {
         self.merger.flush(&mut |packet| deliver(tun, drops, packet));
     }
 
-    /// Handles the data message at `place` in `from_udp`.
+    /// Handles the data message in the byte range `place` of `from_udp`.
     fn data(&mut self, place: std::ops::Range<usize>, from: SocketAddr, more: bool) {
         let datagram = &self.from_udp[place];
         let Some(index) = datagram.get(4..8).and_then(|index| index.try_into().ok()) else {
@@ -489,8 +488,8 @@ impl Engine {
         }
     }
 
-    /// Starts handshakes with every key that a node may use now. When both ends change their keys
-    /// at the same time, neither answers to the old one.
+    /// Starts handshakes with every key that a node may currently use. When both ends change their
+    /// keys at the same time, neither responds to its old key.
     fn begin_handshake(&mut self, group: usize) {
         for number in self.peers.tunnels_of(group) {
             let Some((tunnel, group)) = self.peers.both(number) else {

@@ -32,7 +32,7 @@ pub(crate) enum UserDeviceError {
     /// A device can't be renamed.
     #[error("device `{present}` already exists and can't be changed to `{wanted}`")]
     OtherName { present: String, wanted: String },
-    /// The packet thread is gone, or far behind.
+    /// The packet thread has exited, or is far behind with its commands.
     #[error("the packet thread does not answer")]
     Silent,
     /// There is no device to add peers to.

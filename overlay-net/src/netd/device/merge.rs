@@ -2,7 +2,7 @@
 
 use super::packet::{ACK, HEADER_BYTES_MAX, Layout, PSH, Transport, VNET_BYTES, VnetHeader};
 
-/// Where the packet begins in the buffer; the kernel's header is right before it.
+/// The packet's offset in the buffer. The kernel's header comes directly before it.
 const BASE: usize = 16;
 /// Longest IP packet in bytes.
 const PACKET_BYTES_MAX: usize = 65_535;
@@ -19,13 +19,13 @@ struct Flow {
     segment_bytes: usize,
 }
 
-/// Collects segments of one flow. The next packet is decrypted right behind the last payload, with
-/// its header over the end of that payload, which is restored once the header has been examined:
-/// no payload is ever copied.
+/// Merges the segments of one flow without ever copying a payload. Each packet is decrypted so that
+/// its payload directly follows the previous payload. Its header therefore overwrites the end of
+/// the previous payload, which is restored once the header has been examined.
 #[derive(Debug)]
 pub(super) struct Merger {
     buffer: Box<[u8]>,
-    /// Where the next packet was asked to be put.
+    /// The buffer offset at which the caller was told to write the next packet.
     slot: usize,
     end: usize,
     count: usize,
@@ -52,8 +52,8 @@ impl Merger {
         }
     }
 
-    /// Where to put the next packet, of at most `bytes`. It must be followed by [`Merger::accept`]
-    /// or [`Merger::cancel`].
+    /// Returns the buffer for the next packet, which has at most `bytes`. The call must be followed
+    /// by [`Merger::accept`] or [`Merger::cancel`].
     pub(super) fn slot(&mut self, bytes: usize, emit: &mut impl FnMut(&[u8])) -> &mut [u8] {
         let fits = self.end + bytes <= BASE + PACKET_BYTES_MAX;
         match self.flow {
@@ -84,8 +84,8 @@ impl Merger {
         self.buffer[slot..slot + header].copy_from_slice(&self.covered[..header]);
     }
 
-    /// Accepts the packet of `bytes` in the slot. Unless `more` may follow, it is not prepared for
-    /// merging.
+    /// Accepts the packet of length `bytes` in the slot. It is prepared for merging only if `more`
+    /// says that further packets may follow.
     pub(super) fn accept(&mut self, bytes: usize, more: bool, emit: &mut impl FnMut(&[u8])) {
         if self.slot == BASE {
             self.begin(bytes, more);
@@ -192,8 +192,8 @@ impl Flow {
         self.layout.transport == Transport::Tcp && packet[self.layout.flags_at()] & PSH != 0
     }
 
-    /// `None` unless `packet` is the next segment. Otherwise, whether it marks itself as the last
-    /// one.
+    /// Returns `None` if `packet` is not the flow's next segment. Otherwise, returns whether the
+    /// packet is marked as the last segment.
     fn continues_with(&self, packet: &[u8]) -> Option<bool> {
         let layout = &self.layout;
         let payload = packet.len().checked_sub(layout.payload)?;

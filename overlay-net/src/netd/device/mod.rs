@@ -1,10 +1,10 @@
 //! WireGuard in this process: a TUN device, a UDP port, and one thread that carries packets between
 //! them.
 //!
-//! The protocol's state (handshakes, keys, replay windows, timers) is boringtun's; sockets and
-//! batches are ours. A large packet from the kernel is split into segments in place, encrypted, and
-//! sent with one system call. An incoming batch is decrypted in place, merged, and passed to the
-//! kernel as one large packet. No queue and no second thread lies between.
+//! boringtun manages the protocol's state (handshakes, keys, replay windows, timers), and this
+//! module handles sockets and batching. A large packet from the kernel is split into segments in
+//! place, encrypted, and sent with one system call. An incoming batch is decrypted in place,
+//! merged, and passed to the kernel as one large packet. No queue and no second thread is involved.
 
 mod engine;
 mod error;
@@ -29,10 +29,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use tokio::sync::oneshot;
 
-/// Commands that may wait for the packet thread.
+/// The maximum number of commands queued for the packet thread.
 const COMMANDS_MAX: usize = 64;
 
-/// The device of this process.
+/// The userspace WireGuard device.
 #[derive(Debug)]
 pub(crate) struct UserDevice {
     name: String,
@@ -42,8 +42,8 @@ pub(crate) struct UserDevice {
 }
 
 impl UserDevice {
-    /// Makes the device, or takes up a link of that name which an earlier process left, and sets it
-    /// up.
+    /// Creates the device, or adopts a link of the same name that an earlier process left behind,
+    /// and brings it up.
     pub(crate) async fn create(spec: DeviceSpec) -> Result<(Self, DeviceInfo), UserDeviceError> {
         let name = spec.name.clone();
         let (commands, queue) = sync_channel(COMMANDS_MAX);
@@ -96,7 +96,8 @@ impl UserDevice {
             tracing::warn!(device = self.name, "the packet thread had already exited");
         }
         if let Some(ended) = self.ended.lock().await.take() {
-            // Nothing is ever sent: the thread drops its end when the device is closed.
+            // Nothing is ever sent on this channel. The thread drops its sender when the device is
+            // closed.
             drop(ended.await);
         }
     }

@@ -1,4 +1,4 @@
-//! Headers of packets: where things are in them, and their checksums.
+//! Packet headers: the offsets of their fields, and their checksums.
 
 use std::ops::Range;
 
@@ -173,7 +173,8 @@ impl Layout {
         if self.ipv6 { 8..40 } else { 12..20 }
     }
 
-    /// The sum over the fields that the transport's checksum covers beside header and payload.
+    /// Returns the sum of the pseudo header: the fields that the transport checksum covers in
+    /// addition to the transport header and payload.
     fn pseudo_header(&self, packet: &[u8]) -> u64 {
         let length = (packet.len() - self.transport_at) as u32;
         let mut fixed = [0; 8];
@@ -241,12 +242,12 @@ impl Layout {
     }
 }
 
-/// The one's complement sum of `bytes` as 16-bit words in the machine's byte order, on top of
-/// `start`. An odd last byte is padded with zero. The byte order does not matter as long as the
-/// result is stored in the same one.
+/// Returns the one's complement sum of `bytes` as 16-bit words in the machine's byte order, added
+/// to `start`. An odd last byte is padded with zero. The byte order does not matter as long as the
+/// result is stored in the same order.
 ///
-/// Words of 64 bits are added with the carry going round: that is the same sum, as 2^16 - 1 divides
-/// 2^64 - 1. Four of them at a time do not wait for each other.
+/// The bytes are added as 64-bit words with end-around carry. That gives the same sum, because
+/// `2^16 - 1` divides `2^64 - 1`. Four words are added at a time, independently of each other.
 pub(super) fn sum(bytes: &[u8], start: u64) -> u64 {
     let mut lanes = [start, 0, 0, 0];
     let (blocks, rest) = bytes.as_chunks::<32>();
@@ -278,7 +279,7 @@ const fn add(left: u64, right: u64) -> u64 {
     sum + carry as u64
 }
 
-/// A sum as 16 bits.
+/// Folds a sum into 16 bits.
 pub(super) fn fold(mut sum: u64) -> u16 {
     while sum > 0xffff {
         sum = (sum & 0xffff) + (sum >> 16);
@@ -286,7 +287,8 @@ pub(super) fn fold(mut sum: u64) -> u16 {
     sum as u16
 }
 
-/// Completes the checksum of a packet as the kernel asks for it; `false` if it asks for nonsense.
+/// Completes a packet's checksum as the kernel's header requests. Returns `false` if the request is
+/// invalid.
 pub(super) fn complete_checksum(header: &VnetHeader, packet: &mut [u8]) -> bool {
     let start = usize::from(header.checksum_start);
     let at = start + usize::from(header.checksum_offset);

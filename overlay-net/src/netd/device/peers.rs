@@ -13,14 +13,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Handshakes per second, of all peers together, beyond which cookies are asked for. Each is looked
-/// at twice.
+/// The rate of handshakes per second, across all peers, above which cookies are required. Each
+/// handshake is examined twice.
 const HANDSHAKES_PER_SECOND: u64 = 400;
-/// How long the session of a replaced key, our own or the node's, still accepts packets. It also
-/// sends them while the new key has no session. This is longer than a handshake's second try.
+/// How long the session of a replaced key, ours or the peer's, still accepts packets. The session
+/// is also used for sending while the new key has no session. This is long enough for a handshake's
+/// second attempt.
 const RETIRED_MAX: Duration = Duration::from_secs(10);
-/// The maximum number of tunnels. A tunnel's number has 24 bits of the index on the wire, and the
-/// other bits count its sessions.
+/// The maximum number of tunnels. A tunnel's number takes 24 bits of the index on the wire, and the
+/// remaining bits count its sessions.
 const TUNNELS_MAX: usize = 1 << 24;
 
 /// The node's own key.
@@ -46,16 +47,16 @@ pub(super) struct Tunnel {
     pub(super) group: usize,
 }
 
-/// A node: one or, while its key changes, two tunnels.
+/// A peer node. It has one tunnel, or two while its key is being rotated.
 pub(super) struct Group {
     pub(super) node: NodeId,
     /// The tunnels for the node's `public_key` and for its `next_key`.
     tunnels: [Option<usize>; 2],
     /// The tunnel that packets are sent through.
     pub(super) active: usize,
-    /// Tunnels of replaced keys, and when they were retired. All are kept for [`RETIRED_MAX`]: when
-    /// both ends change their keys at once, the node may be sending by any of the three earlier
-    /// pairs.
+    /// Tunnels of replaced keys, each with the time when it was retired. All are kept for
+    /// [`RETIRED_MAX`], because when both ends change their keys at once, the node may be sending
+    /// with any of the three earlier key pairs.
     retired: Vec<(usize, Instant)>,
     /// The UDP address that packets for the node are sent to.
     pub(super) endpoint: Option<SocketAddr>,
@@ -65,7 +66,7 @@ pub(super) struct Group {
     pub(super) segmented: bool,
     pub(super) rx_bytes: u64,
     pub(super) tx_bytes: u64,
-    /// When a handshake was begun last because there was no session.
+    /// When a handshake was last started because there was no session.
     pub(super) tried: Option<Instant>,
 }
 
@@ -87,8 +88,8 @@ impl Group {
 pub(super) struct Peers {
     groups: Vec<Option<Group>>,
     tunnels: Vec<Option<Tunnel>>,
-    /// The numbers of removed tunnels, oldest first, so that a late packet for one does not reach
-    /// its successor.
+    /// The numbers of removed tunnels. They are reused oldest first, so that a late packet for a
+    /// removed tunnel does not reach a new tunnel with the same number.
     free: VecDeque<usize>,
     by_node: BTreeMap<NodeId, usize>,
     by_key: HashMap<[u8; 32], usize>,
@@ -98,7 +99,7 @@ pub(super) struct Peers {
     recent: [Option<(IpAddr, usize)>; 2],
 }
 
-/// The address of a packet to look up.
+/// Selects which address of a packet to look up.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum End {
     Source,
@@ -168,8 +169,9 @@ impl Peers {
         groups.flat_map(Group::each).collect()
     }
 
-    /// An authenticated packet came by this tunnel from `from`: the node is there. If it is by its
-    /// next key, the node has begun to use that, and never goes back.
+    /// Records that an authenticated packet arrived through this tunnel from `from`, which is
+    /// therefore the node's address. If the tunnel is that of the node's next key, the node has
+    /// switched to that key, and never switches back.
     pub(super) fn heard(&mut self, tunnel: usize, from: SocketAddr, bytes: usize) {
         if let Some((_, group)) = self.both(tunnel) {
             let by_new_key = group.sends_by_retired() && group.tunnels.contains(&Some(tunnel));
@@ -305,8 +307,8 @@ impl Peers {
                 }
             };
         }
-        // A tunnel whose key was replaced keeps sending if it has a session, because the node may
-        // not have been heard by its new key yet.
+        // A tunnel whose key was replaced is still used for sending if it has a session, because no
+        // packet with the node's new key may have arrived yet.
         let was_current = before.contains(&active);
         let retires = was_current && !places.contains(&Some(active)) && self.has_session(active);
         for tunnel in before.into_iter().filter(|tunnel| !places.contains(&Some(*tunnel))) {
@@ -334,7 +336,8 @@ impl Peers {
         tunnel.is_some_and(|tunnel| tunnel.tunn.stats().0.is_some())
     }
 
-    /// The tunnel still receives by its sessions, but accepts no new handshake.
+    /// Retires a tunnel. It still receives packets on its existing sessions, but accepts no new
+    /// handshake.
     fn retire(&mut self, number: usize, now: Instant) {
         let Some((tunnel, group)) = self.both(number) else {
             return;
@@ -353,7 +356,7 @@ impl Peers {
         keepalive_s: Option<u16>,
         own: &OwnKey,
     ) -> Option<usize> {
-        // A number is used again only after a while, unless there are very many.
+        // The number that has been free for longest is reused first.
         let place = match self.free.pop_front() {
             Some(place) => place,
             None if self.tunnels.len() < TUNNELS_MAX => {
@@ -414,7 +417,7 @@ impl Peers {
         }
     }
 
-    /// Removes what is left of keys that were replaced long enough ago.
+    /// Removes the retired tunnels whose keys were replaced long enough ago.
     pub(super) fn end_retired(&mut self, now: Instant) {
         for number in 0..self.groups.len() {
             let Some(group) = self.groups[number].as_mut() else {

@@ -2,9 +2,9 @@
 
 use super::packet::{CWR, FIN, HEADER_BYTES_MAX, Layout, PSH, Transport, VnetHeader};
 
-/// A large packet on its way to be cut up. Segments are made in place, one after the other: the
-/// header of the next one is written over the end of the payload of the last, which is encrypted by
-/// then.
+/// A large packet that is being split. Segments are built in place, one after the other. Each
+/// segment's header overwrites the end of the previous segment's payload, which has been encrypted
+/// by then.
 #[derive(Debug)]
 pub(super) struct Split {
     layout: Layout,
@@ -27,7 +27,7 @@ impl Split {
         Some(Self { layout, header, segment_bytes, next: layout.payload, count: 0 })
     }
 
-    /// The next segment, within the packet that it was made of.
+    /// Returns the next segment, as a slice of the original packet's buffer.
     pub(super) fn next<'p>(&mut self, packet: &'p mut [u8]) -> Option<&'p [u8]> {
         let first = self.count == 0;
         if self.next >= packet.len() && !(first && self.next == packet.len()) {

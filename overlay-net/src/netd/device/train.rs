@@ -2,9 +2,11 @@
 
 use std::net::SocketAddr;
 
-/// Maximum bytes of one call: the payload of an IPv4 datagram of the greatest length.
+/// The maximum number of bytes in one system call, which is the payload of the largest IPv4
+/// datagram.
 const TRAIN_BYTES_MAX: usize = 65_507;
-/// Maximum number of datagrams of one call that every kernel with UDP segmentation takes.
+/// The maximum number of datagrams in one system call that every kernel with UDP segmentation
+/// accepts.
 const DATAGRAMS_MAX: usize = 64;
 /// Buffer space for one more datagram, holding any non-data message.
 const SLACK_BYTES: usize = PACKET_SPACE;

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 /// Buffers of each socket in bytes: some milliseconds of a fast link.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
-/// How often another free port is tried when only one family has it.
+/// How many ephemeral ports are tried, since a port that is free in one address family may be in
+/// use in the other.
 const PORT_ATTEMPTS: usize = 8;
 /// How long a full socket is waited for before a datagram is dropped.
 const SEND_WAIT_MAX: Duration = Duration::from_millis(5);
@@ -35,7 +36,7 @@ pub(super) struct UdpEnd {
     control: Vec<u8>,
 }
 
-/// Datagrams of one sender, one behind the other.
+/// Datagrams from one sender, stored back to back.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Received {
     pub(super) from: SocketAddr,
@@ -78,7 +79,7 @@ impl Udp {
     }
 
     /// Sends `bytes` as datagrams of `datagram_bytes` each. `segmented` says whether the kernel may
-    /// cut them; it is cleared when the kernel can't on the way to this peer.
+    /// do the segmentation. It is cleared if the kernel can't segment on the path to this peer.
     pub(super) fn send(
         &self,
         to: SocketAddr,

@@ -1,8 +1,8 @@
 //! What the project in the working directory means for a command: its stack, its cluster, and short
 //! names. See docs/reference/projects.md.
 //!
-//! `relation` sorts the commands, `target` chooses among the file's targets and the user's
-//! contexts, and `names` completes the names of services and volumes. The commands themselves get
+//! `relation` classifies the commands, `target` chooses among the file's targets and the user's
+//! contexts, and `names` expands short names of services and volumes. The commands themselves get
 //! only full names.
 
 mod names;
@@ -126,7 +126,7 @@ impl Directory {
         }
     }
 
-    /// Writes `shop_web` for each `web` in the command.
+    /// Expands the short names in the command, such as `web` to `shop_web`.
     pub(super) async fn complete_names(
         &self,
         client: &Client,

@@ -16,8 +16,8 @@ use std::collections::BTreeSet;
 const AFTER_SERVICE: &[char] = &['.', '=', ':'];
 const AFTER_VOLUME: &[char] = &['@'];
 
-/// `is_target`: the stack is a target's. Other stacks then have the same short names, and the
-/// daemon must not suggest those.
+/// Expands the short names in `command`. `is_target` is true if the stack belongs to a target.
+/// Other stacks then have the same short names, and the daemon must not suggest their objects.
 pub(super) async fn complete(
     client: &Client,
     stack: &str,
@@ -122,7 +122,7 @@ fn destroys(command: &Command) -> bool {
     }
 }
 
-/// The words of a command that begin with the name of a service or a volume.
+/// Returns the command's arguments that start with a service or volume name.
 fn words(command: &mut Command) -> Vec<&mut String> {
     match command {
         Command::Service(command) => services(command),
@@ -166,7 +166,8 @@ fn services(command: &mut ServiceCommand) -> Vec<&mut String> {
     }
 }
 
-/// With `--from`, a name is one in that repository, of which the cluster knows nothing.
+/// With `--from`, a name refers to a volume in that repository, which the cluster knows nothing
+/// about.
 fn volumes(command: &mut VolumeCommand) -> Vec<&mut String> {
     use VolumeCommand as On;
     match command {

@@ -104,7 +104,7 @@ pub(super) fn files(command: &mut Command) -> Option<&mut FileFlags> {
     }
 }
 
-/// Whether the command makes a release, and so says first where that goes.
+/// Whether the command creates a release, and so prints its destination first.
 pub(super) fn announces(command: &Command) -> bool {
     match command {
         Command::Deploy { args, .. } | Command::Stack(StackCommand::Deploy { args, .. }) => {

@@ -43,10 +43,10 @@ impl From<&Unknown> for CliError {
 /// Where a command goes.
 pub(super) struct Choice<'a> {
     pub(super) stack: Result<String, Unknown>,
-    /// The target whose cluster counts.
+    /// The target that selects the cluster.
     pub(super) cluster: Result<Option<&'a Target>, Unknown>,
-    /// The target whose other settings count. A stack that is no target's, such as a preview, gets
-    /// none unless the user asks for it.
+    /// The target that supplies the other settings. A stack that belongs to no target, such as a
+    /// preview, gets no target unless the user asks for one.
     pub(super) target: Option<&'a Target>,
 }
 
@@ -111,7 +111,7 @@ pub(super) fn context_of(target: &Target, current: &str) -> Result<Option<String
     }
 }
 
-/// Whether a context's address leads to the host of `cluster`, whoever logs in there.
+/// Whether a context's address points to the host of `cluster`, ignoring the user name.
 fn is_at(address: &str, cluster: &str) -> bool {
     let place = |text: &str| {
         let rest = text.split_once("://").map_or(text, |(_, rest)| rest);

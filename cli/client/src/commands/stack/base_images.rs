@@ -1,5 +1,6 @@
-//! Whether another node would build from the same images as the manager. A builder takes those from
-//! its own store or from a registry, so it lacks one that was made on the manager.
+//! Checks whether another node would build from the same base images as the manager. A builder gets
+//! base images from its own store or from a registry, so it lacks an image that was created on the
+//! manager.
 
 use crate::args::build::BuildArgs;
 use crate::client::Client;
@@ -9,8 +10,9 @@ use shoal_wire::docker::image::{ImageInspect, ImageSummary};
 use shoal_wire::v1::build_plan::BuildPlan;
 
 /// Whether the plan's other nodes have each of the manager's images that the build may use. A
-/// digest does not prove that a registry has an image, since a pin or an archive gives one too.
-/// `coming` are the names that this deployment is about to build. Returns false if unsure.
+/// digest does not prove that an image is in a registry, since pinning it or loading it from an
+/// archive also gives it a digest. `coming` lists the names that this deployment is about to build.
+/// Returns false if unsure.
 pub(super) async fn are_on_builders(
     client: &Client,
     args: &BuildArgs,
@@ -41,7 +43,8 @@ pub(super) async fn are_on_builders(
     !coming.iter().any(|name| mentions(&text, name))
 }
 
-/// Whether the last part of the image's name is a word of the text. Variables may supply the rest.
+/// Whether the last component of the image's name appears as a word in `text`. The rest of the name
+/// may come from variables.
 fn mentions(text: &str, image: &str) -> bool {
     let name = image.rsplit('/').next().and_then(|last| last.split(':').next());
     let mut words = text.split(|letter: char| !letter.is_alphanumeric() && !"._-".contains(letter));

@@ -48,7 +48,8 @@ pub(super) async fn check(
     Err(CliError::Refused(format!("{}\nNothing was changed.", lines.join("\n"))))
 }
 
-/// The text of a variable or of the command line, by the keys that it has in a Compose file.
+/// Returns the value of an environment variable or of the command line in `spec`. `path` lists its
+/// keys in a Compose file.
 fn setting(spec: &ServiceSpec, path: &[String]) -> String {
     let container = &spec.task_template.container_spec;
     match path {

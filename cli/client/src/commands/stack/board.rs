@@ -5,7 +5,7 @@ use crate::render::human;
 use crate::terminal;
 use std::io::IsTerminal;
 
-/// The line that stays when a step of a deployment has ended.
+/// Formats the permanent line that is printed when a deployment step has finished.
 pub(super) fn step(what: &str, took: std::time::Duration) -> String {
     format!("{what} ({:.1}s)\n", took.as_secs_f64())
 }

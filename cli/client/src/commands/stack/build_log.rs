@@ -1,12 +1,12 @@
-//! The log of one build of a deployment: its end, without the build's secrets.
+//! The log of one build of a deployment. Only its tail is kept, with the build's secrets masked.
 
 use crate::escaping::{plain_output, without_colours};
 use shoal_model::stack::release::log_tail;
 use std::cmp::Reverse;
 
-/// How much of a log is at hand to be printed if the build fails.
+/// How much of a log is buffered, to be printed if the build fails.
 const BYTES_MAX: usize = 1 << 20;
-/// A shorter part of a secret is taken for ordinary text.
+/// Parts of a secret that are shorter than this are not masked.
 const PART_BYTES_MIN: usize = 8;
 const MASK: &str = "[secret]";
 
@@ -18,8 +18,8 @@ pub(super) struct BuildLog {
 }
 
 impl BuildLog {
-    /// A log that hides these secrets. Of one that is a whole file, it also hides each line and
-    /// each value.
+    /// Creates a log that masks these secrets. If a secret is a whole file, each of its lines and
+    /// values is masked too.
     pub(super) fn new<'a>(secrets: impl Iterator<Item = &'a [u8]>) -> Self {
         let mut hidden = Vec::new();
         for secret in secrets.map(String::from_utf8_lossy) {
@@ -34,7 +34,7 @@ impl BuildLog {
         Self { secrets: hidden, text: String::new() }
     }
 
-    /// Adds whole lines, and returns them as they may be shown.
+    /// Appends complete lines, and returns them masked for display.
     pub(super) fn add(&mut self, lines: &str) -> String {
         let lines = self.masked(lines);
         self.text.push_str(&lines);
@@ -51,7 +51,7 @@ impl BuildLog {
         plain_output(&self.secrets.iter().fold(plain, |text, secret| text.replace(secret, MASK)))
     }
 
-    /// All that is at hand.
+    /// Returns all of the buffered log.
     pub(super) fn whole(&self) -> String {
         self.tail(BYTES_MAX)
     }

@@ -34,7 +34,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-/// Without a terminal, a long build says this often where it is, so that nobody takes it for stuck.
+/// Without a terminal, a long build prints its progress at this interval, so that it does not look
+/// stuck.
 const SIGN_OF_LIFE_PERIOD: Duration = Duration::from_secs(30);
 const LINE_CHARS_MAX: usize = 200;
 
@@ -49,13 +50,14 @@ pub(super) struct DueBuild {
     /// If `plan` moves the build to another node for lack of memory, this is the plan without that
     /// move. The lack of memory is only an estimate, and must not make a build fail.
     fallback: Option<BuildPlan>,
-    /// The platforms of the result, also if the plan leaves them to the manager.
+    /// The platforms of the result. Set even if the plan leaves the choice to the manager.
     platforms: BTreeSet<String>,
     pub(super) sources: Sources,
 }
 
 impl DueBuild {
-    /// The names of its images, without the part that a deployer's get from their stack.
+    /// Returns the names of the build's images, without the stack prefix that a deployer's images
+    /// get.
     pub(super) fn title(&self) -> String {
         let names =
             self.images.iter().map(|name| match name.splitn(3, '/').collect::<Vec<_>>()[..] {
@@ -122,7 +124,7 @@ pub(super) async fn due(
     Ok(due)
 }
 
-/// Finds out where each build runs, and what goes into it.
+/// Determines on which nodes each build runs, and what its inputs are.
 async fn add_plans(client: &Client, due: &mut [DueBuild], loaded: &Loaded) -> Result<()> {
     let services = &loaded.stack.services;
     let all = due.iter().map(|build| wanted(build, services)).collect();
@@ -186,7 +188,7 @@ fn wanted(due: &DueBuild, services: &[Service]) -> WantedBuild {
         }
     });
     let services: Vec<_> = users.collect();
-    // As in Compose, the `platform` of a service counts for more than DOCKER_DEFAULT_PLATFORM.
+    // As in Compose, a service's `platform` takes precedence over DOCKER_DEFAULT_PLATFORM.
     let has_own = services.iter().any(|user| !user.platforms.is_empty());
     let args = arguments(&due.build);
     let platforms =
@@ -231,7 +233,7 @@ pub(super) fn images(due: &[DueBuild]) -> BTreeSet<String> {
     due.iter().flat_map(|build| build.images.iter().cloned()).collect()
 }
 
-/// The lines of a plan about the builds.
+/// Returns the lines that describe the builds in the output of `--plan`.
 pub(super) fn plan(due: &[DueBuild]) -> String {
     let line = |due: &DueBuild| {
         let parts = due.plan.parts.iter().map(|part| match (&part.node, &part.lack) {
@@ -251,8 +253,8 @@ pub(super) fn plan(due: &[DueBuild]) -> String {
     due.iter().map(line).collect()
 }
 
-/// Warns of each build for a stack that would not get its images. An admin's build may take any
-/// image.
+/// Warns about each stack-scoped build that would be unable to get the images it needs. An admin's
+/// build may use any image.
 pub(super) async fn warn_of_missing_images(client: &Client, due: &[DueBuild]) {
     let checks = due.iter().map(|build| async move {
         let mut args = arguments(&build.build);
@@ -376,8 +378,8 @@ async fn keep_showing(watcher: &Mutex<Watcher>) -> Infallible {
     }
 }
 
-/// The running image whose steps the build may take over. Another node than this manager may lack
-/// it, and would look for it in a registry.
+/// Returns the running image whose layers the build may reuse as a cache. A node other than this
+/// manager may lack that image, and would try to pull it from a registry.
 async fn earlier_result(
     client: &Client,
     due: &DueBuild,
@@ -393,7 +395,7 @@ fn failed(place: &str, image: &str, why: &str) -> CliError {
     CliError::Refused(format!("{place}: failed to build `{image}`: {why}"))
 }
 
-/// Keeps the log of a running build, and shows where the build is.
+/// Keeps the log of a running build, and shows its progress.
 struct Watcher {
     heading: String,
     start: Instant,
@@ -404,7 +406,7 @@ struct Watcher {
     /// The titles of the steps that run, by their numbers.
     running: BTreeMap<usize, String>,
     last_line: String,
-    /// When the next sign of life is due, if any is wanted.
+    /// When the next periodic progress line is due. `None` if such lines are disabled.
     sign_at: Option<Duration>,
 }
 

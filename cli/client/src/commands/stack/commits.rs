@@ -6,7 +6,8 @@ use crate::checkout::git;
 use shoal_wire::v1::stack::{DeploymentState, StackVersion};
 use std::path::Path;
 
-/// Prints a commit's id, and its author with the time, which a rebase and an amendment keep.
+/// Git arguments that print a commit's id, author time and author. The last two survive a rebase or
+/// an amend.
 const LOG: [&str; 4] = ["log", "--no-show-signature", "--format=%H %at %ae", "--max-count=100000"];
 
 /// The warning for a deployment from `directory` that would undo the release that runs.

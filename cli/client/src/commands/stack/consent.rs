@@ -1,5 +1,5 @@
-//! The one rule for destructive changes: they are shown, and need the user's consent. Without a
-//! terminal nothing is changed, and the error says how to give it.
+//! Handles all destructive changes the same way: they are shown, and need the user's confirmation.
+//! Without a terminal nothing is changed, and the error explains how to confirm.
 
 use super::objects::warn;
 use crate::args::stack::DeployArgs;
@@ -18,7 +18,8 @@ pub(super) fn can_ask() -> bool {
 /// Shows `text`, and asks whether to continue.
 ///
 /// # Errors
-/// The user declines, or there is no terminal. That error ends with `advice`.
+/// Fails if the user declines, or if there is no terminal. In the latter case the error ends with
+/// `advice`.
 pub(super) fn ask(text: &str, advice: &str) -> Result<()> {
     if !can_ask() {
         return Err(refusal(text, advice));
@@ -27,13 +28,13 @@ pub(super) fn ask(text: &str, advice: &str) -> Result<()> {
     if confirm()? { Ok(()) } else { Err(CliError::refused("nothing was changed")) }
 }
 
-/// The error for a change that lacks the consent.
+/// Returns the error for a change that the user has not confirmed.
 pub(super) fn refusal(text: &str, advice: &str) -> CliError {
     CliError::Refused(format!("{text}\nNothing was changed. {advice}"))
 }
 
-/// Gets the user's consent to the losses that the leader has found. `--prune` gives it for routes,
-/// unless the file has a key for routes that has no effect. A plan never asks.
+/// Asks the user to confirm the losses that the leader has found. `--prune` confirms the loss of
+/// routes, unless the file has a routing key that has no effect. A plan never prompts.
 pub(super) fn accept(losses: &[Loss], stack: &Stack, args: &DeployArgs) -> Result<()> {
     let mut labels = stack.services.iter().flat_map(|service| service.spec.labels.keys());
     let has_typo = stack.has_ignored_routes || labels.any(|key| key.starts_with("shoal.rout"));

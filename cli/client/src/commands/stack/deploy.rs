@@ -69,8 +69,8 @@ pub(crate) async fn deploy(client: &Client, args: &DeployArgs, name: String) -> 
     }
 }
 
-/// The daemon's refusal, if the user is no deployer of the stack. The questions about images name
-/// no stack, so their refusals can't say which grant is missing.
+/// Returns the daemon's denial if the user lacks the deployer role for the stack. Image requests
+/// name no stack, so their denials can't say which grant is missing.
 async fn missing_role(client: &Client, stack: &str) -> Option<CliError> {
     let answer = client.v1(&CONTENT, &[stack]).query(&ContentQuery { version: 1 }).send().await;
     answer.err().filter(|error| error.code() == Some(ErrorCode::PermissionDenied))
@@ -84,8 +84,8 @@ async fn carry_out(
 ) -> Result<()> {
     let name = loaded.stack.name.clone();
     image_names::adapt(client, &mut loaded.stack, args.no_build).await?;
-    // The version is read before the builds, so that a deployment that overtakes this one meanwhile
-    // is not overwritten.
+    // Read the version before the builds, so that a concurrent deployment that commits meanwhile is
+    // not overwritten.
     let (mut versions, present, mut due, on_nodes, routes) = tokio::try_join!(
         kept_versions(client, &name),
         client.get(&["services"]).json::<Vec<docker::Service>>(),
@@ -141,8 +141,8 @@ async fn carry_out(
     summary::show(client, &name, &outcome, &routes, &args.wait).await
 }
 
-/// A build also runs with an admin's rights, so the leader checks the values that deployers have
-/// set before it runs.
+/// Asks the leader to check the values that deployers have set before any build runs, because
+/// builds also run with an admin's rights.
 async fn check_values(client: &Client, loaded: &Loaded, plan: DeployRequest) -> Result<()> {
     if !client.is_admin().await? {
         return Ok(());
@@ -171,8 +171,8 @@ async fn keep_images(
         return Ok(BTreeSet::new());
     }
     let mut kept = kept_images::find(client, stack, due, present, versions).await;
-    // A source hash is only a claim by whoever deployed, and any deployer can add one. So an image
-    // is reused only in services that an admin leaves unchanged, and never gains more rights.
+    // A source hash is unverified, and any deployer can add one. So when an admin deploys, an image
+    // is reused only in services that stay unchanged. That way it never gains more privileges.
     if !kept.is_empty() && client.is_admin().await? {
         let mut trial = stack.clone();
         kept.iter().for_each(|kept| kept.apply(&mut trial));
@@ -225,8 +225,8 @@ struct Draft<'a> {
     options: DeployOptions,
     /// The cluster's services.
     present: Vec<docker::Service>,
-    /// The stack's newest deployment when the command began. The leader takes only one successor of
-    /// it, so sending the version again never commits it twice.
+    /// The stack's newest deployment when the command began. The leader accepts only one successor
+    /// to that deployment, so a retry never commits the version twice.
     follows: String,
     /// The source hashes of the images that are reused instead of being built again.
     stamps: BTreeSet<String>,
@@ -234,8 +234,8 @@ struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// Builds and commits through one manager, because that one has the images. If it is lost, the
-    /// next one builds.
+    /// Builds and commits through a single manager, because that manager stores the built images.
+    /// If it becomes unreachable, the next manager builds them again.
     async fn hand_over(&mut self, client: &Client, mut due: Vec<DueBuild>) -> Result<Deployed> {
         loop {
             let manager = client.of_one_manager().await?;
@@ -259,11 +259,12 @@ impl Draft<'_> {
         }
     }
 
-    /// Sends the version, and again if the leader first needs the user's word about backups or
-    /// losses.
+    /// Sends the version. If the leader first needs the user's confirmation about backups or
+    /// losses, prompts and resends.
     async fn submit(&mut self, client: &Client, mut request: DeployRequest) -> Result<Deployed> {
         let stack = &self.loaded.stack;
-        // Under Docker's name, the command asks no more than Docker's client does.
+        // When invoked as `docker`, the command shows no prompts that Docker's client would not
+        // show.
         request.accepted_losses = (program_name() != "docker").then(Vec::new);
         loop {
             self.backups.put_into(&mut request);
@@ -318,7 +319,8 @@ impl Draft<'_> {
         Ok(DeployRequest { follows, file, options, release, build_log, variables, ..objects })
     }
 
-    /// In place of an answer that was lost: the stack's new version, if it has one with this file.
+    /// Recovers from a lost response: returns the stack's new version, if one with this file was
+    /// committed.
     async fn committed(&self, client: &Client) -> Result<Option<Deployed>> {
         let name = self.loaded.stack.name.as_str();
         let newest = kept_versions(client, name).await?.pop();

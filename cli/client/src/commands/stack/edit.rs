@@ -1,5 +1,5 @@
-//! Deploys a text that was edited in the dashboard. The page gets no use of this machine's files,
-//! variables or logins.
+//! Deploys a Compose file that was edited in the dashboard. The web page has no access to this
+//! machine's files, environment variables or credentials.
 
 use super::{deploy, files, images, objects, versions, watch};
 use crate::args::stack::Resolve;
@@ -71,8 +71,8 @@ pub(crate) async fn deploy_edit(client: &Client, name: &str, edit: Edit) -> Resu
     Ok(deployed)
 }
 
-/// Nothing is built, so the code is still that of the commit that runs, while the file now differs
-/// from that commit.
+/// Nothing is built, so the release keeps the running commit as the source of its code, although
+/// the Compose file no longer matches that commit.
 fn release_after(earlier: &[StackVersion]) -> Release {
     let running = earlier.iter().rfind(|version| version.state == DeploymentState::Completed);
     let release = running.map(|version| version.release.clone()).unwrap_or_default();
@@ -80,8 +80,8 @@ fn release_after(earlier: &[StackVersion]) -> Release {
     Release { dirty: !release.commit.is_empty(), message, ..release }
 }
 
-/// The warnings that the stack's stored file gets too, such as about each `build`. They are no news
-/// to whoever edits it.
+/// Returns the warnings that the stack's stored file also produces, such as one for each `build`.
+/// The user who edits the file has not caused them.
 async fn stored_warnings(
     client: &Client,
     name: &str,

@@ -1,9 +1,10 @@
-//! Asks before a build stops getting a file such as `.env.production` that the running image was
-//! built with. Front-end builds read such files, and would succeed without their settings.
+//! Asks for confirmation before a build loses an env file, such as `.env.production`, that the
+//! running image was built with. Front-end builds read such files, and would succeed without their
+//! settings.
 //!
-//! The final image need not contain what its build has read. So a release records which of these
-//! files its builds got, as hashes among its source hashes. A release of 0.3.0 or before has no
-//! record, and got all of them.
+//! The final image need not contain the files that its build read. So a release records which env
+//! files its builds received, as extra hashes in its list of source hashes. A release made by 0.3.0
+//! or earlier has no such record, and its builds received all env files.
 
 use super::builds::DueBuild;
 use super::consent;
@@ -18,7 +19,8 @@ use shoal_wire::v1::stack::StackVersion;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The most files that a release records, which leaves space for the hashes of its images.
+/// Maximum number of env files that a release records. The limit leaves space for the source hashes
+/// of its images.
 const RECORDED_MAX: usize = 16;
 
 /// The hashes that record the env files which these builds get.
@@ -28,8 +30,7 @@ pub(super) fn stamps(due: &[DueBuild]) -> BTreeSet<String> {
     sent.map(|path| stamp(path)).chain(has_record).collect()
 }
 
-/// Goes on only with the user's consent if a build loses an env file. `present` are the services of
-/// the cluster.
+/// Asks for confirmation if a build would lose an env file. `present` lists the cluster's services.
 pub(super) fn confirm(
     due: &[DueBuild],
     stack: &Stack,

@@ -1,7 +1,8 @@
-//! Asks the user before a deployment makes an empty volume although there is data for it.
+//! Asks the user before a deployment creates an empty volume although data for that volume exists.
 //!
-//! Nodes say what they have. The leader knows about backups, and refuses the version until it has
-//! the answer. The user gets one question about both.
+//! The data may be on nodes, which report it, or in backups, which the leader knows about. The
+//! leader refuses the version until the user has decided about the backups. A single prompt covers
+//! both.
 
 use super::consent;
 use super::files::Loaded;
@@ -34,8 +35,8 @@ impl BackupAnswer {
         request.restore = if let Self::Restore(ids) = self { Some(ids.clone()) } else { None };
     }
 
-    /// The next answer, after the leader has refused this one with `objections`. `on_nodes`
-    /// describes further data that the stack would lack.
+    /// Returns the answer to send next, after the leader has rejected this answer with
+    /// `objections`. `on_nodes` describes further data that the stack would lack.
     pub(super) fn after(
         &self,
         args: &DeployArgs,
@@ -104,8 +105,8 @@ pub(super) async fn on_nodes(
     Ok(found.iter().filter(|data| !is_old(data)).map(describe).collect())
 }
 
-/// Asks about the data `on_nodes`, if there is any, before anything is built. A `plan` of the stack
-/// `name` shows whether that question is about backups too.
+/// Prompts about the data `on_nodes`, if there is any, before anything is built. It runs a `plan`
+/// of the stack `name` to find out whether the prompt must also cover backups.
 pub(super) async fn ask_early(
     client: &Client,
     args: &DeployArgs,
@@ -189,7 +190,7 @@ pub(super) fn describe(data: &UnadoptedData) -> String {
     format!("volume `{volume}`, on node `{node}`: {what}")
 }
 
-/// Goes on only with the user's word if there is data that the stack would lack.
+/// Asks for confirmation if there is existing data that the stack would start without.
 pub(super) fn ask(args: &DeployArgs, lacking: &[String]) -> Result<()> {
     if lacking.is_empty() {
         return Ok(());

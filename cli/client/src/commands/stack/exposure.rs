@@ -14,14 +14,15 @@ use std::path::{Path, PathBuf};
 /// How many files one note names.
 const NAMES_MAX: usize = 5;
 
-/// The words that mark a file as a copy of another, as in `.env.bak`. A time has `t` and `z`.
+/// The words that mark a file as a copy of another, as in `.env.bak`. `t` and `z` are included
+/// because they occur in timestamps.
 const COPY_WORDS: &str =
     "another back backup bak bk bkp copy old orig original prev previous save swo swp t temp tmp z";
 
-/// What a build gets of its context, and what the user is told about that.
+/// Which files of its context a build receives, and the notes about that for the user.
 pub(super) struct Exposure {
     pub(super) filter: ContextFilter,
-    /// The secrets and env files that stay out.
+    /// The secrets and env files that are excluded.
     pub(super) private: Vec<PathBuf>,
     pub(super) env_files: EnvFiles,
     pub(super) warnings: Vec<String>,
@@ -32,7 +33,7 @@ pub(super) struct Exposure {
 #[derive(Default)]
 pub(super) struct EnvFiles {
     pub(super) sent: BTreeSet<PathBuf>,
-    /// Those that stay out because git ignores them.
+    /// The env files that are excluded because git ignores them.
     pub(super) withheld: Vec<PathBuf>,
 }
 
@@ -138,7 +139,7 @@ fn notes(context: &LocalContext, left_out: &[PathBuf], sent: &[PathBuf]) -> Vec<
     notes
 }
 
-/// The files, and the copies that lie beside them or beside the targets of their links.
+/// Returns `files`, plus any copies of them in the same directory or next to their symlink targets.
 fn with_copies(files: &BTreeSet<PathBuf>) -> BTreeSet<PathBuf> {
     let targets = Vec::from_iter(files.iter().filter_map(|file| file.canonicalize().ok()));
     let copies = files.iter().chain(&targets).flat_map(|file| {
@@ -187,8 +188,9 @@ fn ignored_by_git(context: &LocalContext, private_files: &BTreeSet<PathBuf>) -> 
     ignored_paths(&listing).into_iter().filter(is_stray).map(PathBuf::from).collect()
 }
 
-/// Git also lists a directory that it does not ignore, before its content, if it ignores all of
-/// that. Only the content counts then, because other rules may keep it out.
+/// If git ignores everything in a directory, it lists the directory before its content, even though
+/// the directory itself is not ignored. In that case only the content is returned, because other
+/// rules may already exclude it.
 fn ignored_paths(listing: &str) -> Vec<&str> {
     let mut names = listing.split_terminator('\0').peekable();
     let mut paths = Vec::new();

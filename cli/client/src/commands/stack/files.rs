@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 /// The stack name that `config` uses while it checks the files.
 const UNNAMED: &str = "stack";
 
-/// What the Compose files of a deployment come to.
+/// The result of loading a deployment's Compose files.
 #[derive(Clone)]
 pub(super) struct Loaded {
     pub(super) stack: Stack,
@@ -36,7 +36,7 @@ pub(super) struct Loaded {
     pub(super) foreign_files: BTreeSet<PathBuf>,
     /// The files of the secrets, and the env files.
     pub(super) private_files: BTreeSet<PathBuf>,
-    /// What the relative paths of binds have become.
+    /// How the relative paths of bind mounts were resolved.
     pub(super) paths: Paths,
     /// `None` if the cluster stores no variables yet.
     pub(super) variables: Option<TakenVariables>,
@@ -44,7 +44,8 @@ pub(super) struct Loaded {
     pub(super) note_for_failure: Option<String>,
     /// Whether a deployer has set one of the stored variables.
     pub(super) has_deployers_values: bool,
-    /// Where variables are not set. Secrets are among them only if the cluster has them.
+    /// The places where an unset variable is used. Secrets are included only if they already exist
+    /// in the cluster.
     pub(super) blanks: Vec<Blank>,
 }
 
@@ -83,7 +84,8 @@ pub(super) async fn stack(client: &Client, args: &DeployArgs, name: String) -> R
     Ok(Loaded { variables: Some(taken.request), note_for_failure, blanks, ..loaded })
 }
 
-/// From here on, the output has no values of variables, unless the user has asked for them.
+/// After this call, the values of variables are masked in all output, unless the user has asked to
+/// see them.
 fn load(
     args: &DeployArgs,
     name: &str,
@@ -110,8 +112,8 @@ fn load(
     let input = Input { files: &files, ..input };
     let mut project = compose::load_with(&input, supply)?;
     let mut mask = Mask::new(name, stored, &project.fillings(name));
-    // A relative path is public as the name of a volume or an image. A refusal tells the user to
-    // write it into `x-paths`, whose keys take no variables.
+    // Don't mask a relative path: it is visible anyway, as the name of a volume or an image. Also,
+    // an error may tell the user to copy it into `x-paths`, whose keys can't contain variables.
     project.bound_paths().iter().for_each(|path| mask.spare(&path.name));
     masking::install((!args.wait.show_values).then(|| mask.clone()));
     let directory = directory_of(&input);
@@ -244,8 +246,8 @@ fn choose_files(input: &mut Input<'_>) -> Result<Vec<PathBuf>> {
     if !input.files.is_empty() {
         return Ok(input.files.to_vec());
     }
-    // The `.env` of the working directory may name files in another directory, and its variables
-    // are meant for those.
+    // The working directory's `.env` may select Compose files in another directory, and its
+    // variables then apply to those files.
     input.variables = compose::variables(input)?;
     discovery::files(&input.dir, &input.variables)
 }
@@ -308,8 +310,8 @@ fn check_link(dir: &Path, file: &Path) -> io::Result<()> {
     repository::check_inside(dir, file, "name it with --env-file")
 }
 
-/// Gives the same bytes each time. The files are loaded several times, but a pipe can be read only
-/// once.
+/// Reads a file, and returns the same bytes on every call. The files are loaded several times, but
+/// a pipe can be read only once.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     static KNOWN: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
     let mut known = KNOWN.lock();

@@ -16,11 +16,11 @@ use shoal_model::image::stack_images::stack_of;
 use shoal_wire::docker::mount::MountType;
 use std::collections::BTreeMap;
 
-/// The new names of images, by those in the files.
+/// Maps each image name in the Compose files to its new name.
 type Names = BTreeMap<Reference, String>;
 
-/// Renames the images if the user needs that. With `no_build`, only those that were built for the
-/// stack before.
+/// Renames the images if the user's role requires it. With `no_build`, renames only those that were
+/// built for the stack before.
 pub(super) async fn adapt(client: &Client, stack: &mut Stack, no_build: bool) -> Result<()> {
     let builds = stack.services.iter().any(|service| service.build.is_some());
     build_where_renamed(client, stack).await?;
@@ -39,8 +39,9 @@ pub(super) async fn adapt(client: &Client, stack: &mut Stack, no_build: bool) ->
     Ok(())
 }
 
-/// A build under a stack's name uses the images and the cache of that stack's deployers, and a
-/// variable that they have stored may have given the name.
+/// Checks the image names in an admin's deployment. A build in a stack's namespace uses the images
+/// and the cache of that stack's deployers, and the name may come from a variable that a deployer
+/// has stored.
 fn check_admins_names(stack: &Stack) -> Result<()> {
     for service in &stack.services {
         let mut tags = service.build.iter().flat_map(|build| &build.tags);
@@ -57,8 +58,8 @@ fn check_admins_names(stack: &Stack) -> Result<()> {
     Ok(())
 }
 
-/// An image with a name is built only if it is missing. But if somebody with another role has built
-/// the one that runs, the user's own name may still stand for older code.
+/// A named image is normally built only if it is missing. But if a user with another role built the
+/// running image, the name that this user gets may still refer to older code.
 async fn build_where_renamed(client: &Client, stack: &mut Stack) -> Result<()> {
     let is_optional = |service: &Service| service.build.is_some() && service.pull.is_none();
     if !stack.services.iter().any(is_optional) {
@@ -82,7 +83,7 @@ fn built_names(stack: &Stack) -> Result<Names> {
         stack.services.iter().flat_map(|service| &service.build).flat_map(|build| &build.tags);
     let mut names = Names::new();
     for tag in tags {
-        // The daemon refuses what is not a name.
+        // An invalid image name is left for the daemon to reject.
         if let Ok(name) = Reference::parse(tag) {
             names.insert(name, name_in_stack(&stack.name, tag)?);
         }

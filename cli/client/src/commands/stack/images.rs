@@ -28,14 +28,14 @@ pub(super) async fn exists(client: &Client, image: &str) -> bool {
     let Ok(reference) = Reference::parse(image) else { return true };
     let call = client.get(&["distribution", &reference.familiar(), "json"]);
     let found = call.registry_auth(registry::credentials(image).unwrap_or_default()).send().await;
-    // If nodes disagree on the name, there is more than one.
+    // `OutOfDate` means that nodes have different images under this name, so at least one exists.
     matches!(found, Ok(()) | Err(CliError::Daemon { code: ErrorCode::OutOfDate, .. }))
 }
 
-/// The id of the image that a service runs under this name, if the daemon has it. Its steps outlive
-/// the cache of the machine that has built it, so that the same sources keep giving the same image.
-/// `None` also if the daemon has since given the name to another image, such as one that was built
-/// without the cache.
+/// Returns the id of the image that a service runs under this name, if the daemon has it. The image
+/// serves as a build cache that outlives the cache of the machine that built it, so the same
+/// sources keep producing the same image. Also returns `None` if the name has since moved to
+/// another image, such as one that was built without the cache.
 pub(super) async fn in_use(
     client: &Client,
     name: &str,
@@ -52,7 +52,8 @@ pub(super) async fn local_id(client: &Client, image: &str) -> Option<String> {
     found.ok().map(|image| image.id)
 }
 
-/// A build of a Compose file as one of `shoal build`, whose environment variables apply to it too.
+/// Converts a Compose `build` to the arguments of `shoal build`. That command's environment
+/// variables apply here too.
 pub(super) fn arguments(build: &Build) -> BuildArgs {
     let pairs = |all: &Labels| all.iter().map(|(key, value)| format!("{key}={value}")).collect();
     let ulimit = |Ulimit { name, soft, hard }: &Ulimit| format!("{name}={soft}:{hard}");
@@ -93,10 +94,10 @@ pub(super) fn arguments(build: &Build) -> BuildArgs {
 #[derive(Default)]
 pub(super) struct Built {
     pub(super) images: BTreeSet<String>,
-    /// The platforms of those that are built for others than only the manager's.
+    /// The platforms of each image that is not built only for the manager's platform.
     pub(super) platforms: BTreeMap<String, Vec<Platform>>,
-    /// They are not built yet. Each gets a digest that no task has, so that the plan shows what a
-    /// new image would do.
+    /// Whether the images are only planned, and not built yet. Each then gets a digest that no task
+    /// has, so that the plan shows the effect of a new image.
     pub(super) is_planned: bool,
 }
 
@@ -141,7 +142,7 @@ pub(super) async fn pin_all(
             continue;
         }
         let pin = pins.get(service.image()).and_then(Option::as_ref).filter(|_| asks(service));
-        // A registry that does not answer must not replace any task.
+        // An unreachable registry must not cause any task to be replaced.
         let (image, platforms) = match (pin, same_name(service)) {
             (Some(pin), _) => (pin.image.clone(), pin.platforms.clone()),
             (None, Some(task)) => {
@@ -170,7 +171,7 @@ pub(super) fn set_image(service: &mut Service, image: String, platforms: Vec<Pla
     }
 }
 
-/// Puts words in the place of the digests that stand for builds.
+/// Replaces the placeholder digests of unbuilt images with a readable description.
 pub(super) fn name_unbuilt(plans: &mut [ServicePlan]) {
     for change in plans.iter_mut().flat_map(|plan| &mut plan.changes) {
         let image = change.new.as_str().and_then(|text| text.split_once('@'));

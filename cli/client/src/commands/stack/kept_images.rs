@@ -16,12 +16,12 @@ use shoal_wire::v1::stack::StackVersion;
 /// A build that need not run.
 pub(super) struct Kept<'a> {
     pub(super) build: &'a DueBuild,
-    /// The services that use its result, as they run.
+    /// The running specs of the services that use the build's image.
     pub(super) running: Vec<&'a ServiceSpec>,
 }
 
 impl Kept<'_> {
-    /// Whether somebody with another role has built the image, and so under another name.
+    /// Whether the image was built by a user with another role, and so has a different name.
     pub(super) fn is_anothers(&self) -> bool {
         let is_own = |image: &str| self.build.build.tags.iter().any(|tag| is_pin_of(image, tag));
         !self.running.iter().all(|spec| is_own(image_of(spec)))
@@ -31,7 +31,7 @@ impl Kept<'_> {
         self.running.iter().filter_map(|spec| self.build.sources.stamp(image_of(spec))).collect()
     }
 
-    /// Gives the services the image that they run, and takes their build away.
+    /// Sets each service to the image that it already runs, and removes its build.
     pub(super) fn apply(&self, stack: &mut Stack) {
         for service in &mut stack.services {
             let Some(spec) = self.running.iter().find(|it| it.name == service.name) else {
@@ -46,7 +46,8 @@ impl Kept<'_> {
     }
 }
 
-/// The builds whose services all run an image of the same sources, as one of `versions` attests.
+/// Returns the builds that can be skipped: all of their services already run an image built from
+/// the same sources, according to one of `versions`.
 pub(super) async fn find<'a>(
     client: &Client,
     stack: &Stack,
@@ -60,7 +61,7 @@ pub(super) async fn find<'a>(
     found.into_iter().zip(answers).filter_map(|(kept, is)| is.then_some(kept)).collect()
 }
 
-/// If one build begins with the result of another, they are kept only all together.
+/// If any build uses another build's image, then either all builds are skipped or none is.
 pub(super) fn drop_entangled(kept: &mut Vec<Kept<'_>>, due: &[DueBuild]) {
     let uses_another = |build: &DueBuild| {
         let others = due.iter().filter(|other| other.images != build.images);
@@ -80,7 +81,7 @@ fn attested<'a>(
     let is_result = |name: &str| build.build.tags.iter().any(|tag| is_pin_of(name, tag));
     let mut mounts =
         stack.services.iter().flat_map(|it| &it.spec.task_template.container_spec.mounts);
-    // A mount finds its image by the name that only a build gives.
+    // A mount refers to its image by tag, and only running the build sets that tag.
     if mounts.any(|mount| is_result(&mount.source)) {
         return None;
     }
@@ -93,8 +94,9 @@ fn attested<'a>(
     Some(Kept { build, running: users.map(running).collect::<Option<_>>()? })
 }
 
-/// A cluster that was restored, or has lost a node, may know an image that no node has. Tasks are
-/// the first witnesses, because a deployer can't ask for an image that an admin has built.
+/// Whether the image still exists. A cluster that was restored, or has lost a node, may refer to an
+/// image that no node has. The tasks are checked first, because a deployer can't query an image
+/// that an admin has built.
 async fn is_available(client: &Client, stack: &str, kept: &Kept<'_>) -> bool {
     let images = Vec::from_iter(kept.running.iter().copied().map(image_of));
     let filters = [format!("label={}", label(stack))];

@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
-/// What desktops, editors and tools leave in a checkout. `*` stands for any text.
+/// Patterns for the files that desktops, editors and tools leave in a checkout. `*` matches any
+/// text.
 const NAMES: &str = ".DS_Store ._* Thumbs.db desktop.ini .idea .vscode *.iml *.swp *.swo *~ *.log \
     __pycache__ .*_cache .tox .venv venv .coverage .nyc_output .eslintcache .direnv";
 
-/// `path` starts at the context, and git ignores it.
+/// `path` is relative to the build context, and is ignored by git.
 pub(super) fn is_litter(path: &Path, dockerfile: &str) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let fits = |pattern: &str| match pattern.split_once('*') {

@@ -1,5 +1,5 @@
-//! `shoal stack …`. A stack is the objects that carry its name in Docker's label. The leader
-//! deploys it and keeps its versions.
+//! `shoal stack …`. A stack consists of the objects that have its name in Docker's stack label. The
+//! leader deploys it and keeps its versions.
 
 mod allowances;
 mod base_images;

@@ -1,5 +1,5 @@
-//! The last lines about a deployment that has failed or waits at a canary: what runs now, and the
-//! next command.
+//! The closing output for a deployment that has failed or is paused at a canary: what is running,
+//! and the command to run next.
 
 use super::release;
 use crate::commands::explain::harmless;
@@ -14,7 +14,7 @@ use std::time::Duration;
 /// failed.
 pub(super) fn of_failure(stack: &str, status: &StackStatus) -> Option<String> {
     let is_rolled_back = is_rolled_back(status);
-    // A service that has only followed the others has no error of its own.
+    // A service that was only rolled back along with the others has no error of its own.
     let has_followed = |service: &ServiceStatus| {
         is_rolled_back
             && !is_unsettled(service)
@@ -51,8 +51,8 @@ pub(super) fn summary(stack: &str, status: &StackStatus) -> String {
     format!("{releases}Version {number} of stack {stack} {how}. What runs now:\n{rows}{next}")
 }
 
-/// One line for the release of this version, and one for that of the last version which has
-/// completed, if they have names.
+/// Returns one line for this version's release, and one for the release of the last completed
+/// version. Releases without a name are left out.
 fn releases(status: &StackStatus, current: &StackVersion) -> String {
     let mut earlier = status.versions.iter().rev().skip(1);
     let good = earlier.find(|version| version.state == DeploymentState::Completed);
@@ -65,13 +65,13 @@ fn releases(status: &StackStatus, current: &StackVersion) -> String {
     lines.collect()
 }
 
-/// What runs while a canary waits for its decision, and the commands that make it.
+/// Describes what runs while a canary waits to be promoted or aborted, and the commands that do so.
 pub(super) fn of_canary(stack: &str, status: &StackStatus, services: &[Service]) -> String {
     let tried =
         status.services.iter().filter(|service| runs(service) == Some(RunningVersion::Both));
     let names: Vec<_> = tried.map(|service| service.name.as_str()).collect();
     let canaries = services.iter().filter(|service| names.contains(&service.spec.name.as_str()));
-    // The first canary that is promoted takes the others with it.
+    // Promoting the first canary promotes the others too, so the shortest wait applies.
     let next = match canaries.filter_map(|service| service.spec.shoal.promote_after_ms).min() {
         Some(wait_ms) => format!(
             "It is promoted automatically after {:?}, once it has had enough requests and is no \
@@ -88,7 +88,7 @@ pub(super) fn of_canary(stack: &str, status: &StackStatus, services: &[Service])
     )
 }
 
-/// The word for a version in `stack history`.
+/// Returns a version's state as `stack history` shows it.
 pub(super) fn state_word(status: &StackStatus, version: &StackVersion) -> &'static str {
     match version.state {
         DeploymentState::Releasing if version.rolled_back => "rolling back",
@@ -98,7 +98,8 @@ pub(super) fn state_word(status: &StackStatus, version: &StackVersion) -> &'stat
     }
 }
 
-/// One line for the services that run the same version for the same reason.
+/// Formats the services, with one line for each group that runs the same version for the same
+/// reason.
 fn rows(status: &StackStatus) -> String {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for service in &status.services {
@@ -125,7 +126,7 @@ fn rows(status: &StackStatus) -> String {
 }
 
 fn next_steps(stack: &str, status: &StackStatus) -> String {
-    // A service that has not tried its new version has nothing in its log.
+    // A service that never started its new version has no logs of that version.
     let failed = status.services.iter().filter(|service| service.stage == Stage::Failed);
     let first_failed = failed.min_by_key(|it| runs(it) == Some(RunningVersion::Previous));
     let first_failed =

@@ -1,4 +1,4 @@
-//! What the commands of stacks say about previews.
+//! The output of the `stack` commands about previews.
 
 use crate::client::Client;
 use crate::error::{CliError, Result};
@@ -7,7 +7,7 @@ use crate::render::human;
 use shoal_model::Timestamp;
 use shoal_wire::v1::stack::{Deployed, PREVIEWS, Preview};
 
-/// The previews that the user sees. A daemon of 0.1.0 has neither previews nor their route.
+/// Lists the previews that the user can see. A 0.1.0 daemon has neither previews nor this endpoint.
 pub(super) async fn list(client: &Client) -> Result<Vec<Preview>> {
     match client.v1(&PREVIEWS, &[]).send().await {
         Err(CliError::Daemon { .. }) if client.is_old_daemon().await? => Ok(Vec::new()),
@@ -15,12 +15,12 @@ pub(super) async fn list(client: &Client) -> Result<Vec<Preview>> {
     }
 }
 
-/// A time of the API on the user's clock, to the second.
+/// Formats an API timestamp in the user's local time, to the second.
 pub(super) fn date(text: &str) -> Option<String> {
     Some(local_time::absolute(Timestamp::from_seconds(human::parse(text)?.seconds())))
 }
 
-/// The cell of `stack ls`.
+/// Formats a preview's expiry for the `stack ls` table.
 pub(super) fn expiry(preview: &Preview, now: Timestamp) -> String {
     if preview.removing {
         return "being removed".to_owned();
@@ -29,7 +29,8 @@ pub(super) fn expiry(preview: &Preview, now: Timestamp) -> String {
     format!("in {}", human::since(now, at).to_lowercase())
 }
 
-/// The line of a plan that says when the stack would be removed. `None`: it is no preview.
+/// Returns the plan's line about when the stack would be removed, or `None` if the stack is not a
+/// preview.
 pub(super) fn plan(stack: &str, deployed: &Deployed) -> Option<String> {
     let at = date(deployed.expires_at.as_deref()?)?;
     let earlier = deployed.earlier_expires_at.as_deref().and_then(date);

@@ -1,5 +1,5 @@
-//! Finds the services that others wait for with `service_healthy`, although nothing tells when they
-//! are ready.
+//! Finds the services that others wait for with `service_healthy`, but that have no way to report
+//! readiness.
 
 use super::images::Built;
 use crate::client::Client;
@@ -7,7 +7,8 @@ use futures_util::future;
 use shoal_compose::{Condition, Service};
 use shoal_wire::docker::image::ImageInspect;
 
-/// One warning for each such service. In a plan, one whose image is yet to be built gets none.
+/// Returns a warning for each service that is waited for but can't report readiness. In a plan, a
+/// service whose image is not built yet gets no warning.
 pub(super) async fn warnings(client: &Client, services: &[Service], built: &Built) -> Vec<String> {
     let mut questions = Vec::new();
     for awaited in services.iter().filter(|service| !declares_readiness(service)) {
@@ -38,8 +39,9 @@ fn awaits_health(waiting: &Service, awaited: &Service) -> bool {
     dependencies.any(|on| on.service == awaited.name && on.condition == Condition::Healthy)
 }
 
-/// A job is waited for until it completes, and a service with a route until its port is open. A
-/// `healthcheck` without a test counts, since it can only be meant for the image's.
+/// Whether the service has a readiness signal. A job is ready when it completes, and a service with
+/// a route when its port is open. A `healthcheck` without a test also counts, since it can only be
+/// meant to configure the image's health check.
 fn declares_readiness(service: &Service) -> bool {
     let spec = &service.spec;
     spec.task_template.container_spec.healthcheck.is_some()

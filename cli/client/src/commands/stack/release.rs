@@ -7,8 +7,8 @@ use shoal_wire::v1::stack as wire;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Where CI services name the commit and its branch. They check a commit out without a branch, and
-/// some jobs have no `git`.
+/// The environment variables in which CI services report the commit and its branch. They are needed
+/// because CI checks out a detached commit, and some jobs have no `git`.
 const COMMIT_VARIABLES: [&str; 6] = [
     "GITHUB_SHA",
     "CI_COMMIT_SHA",
@@ -29,8 +29,8 @@ const BRANCH_VARIABLES: [&str; 9] = [
     "GIT_BRANCH",
 ];
 
-/// The release of what is in `directory` now. What can't be found out stays empty, and never stops
-/// a deployment.
+/// Returns the release metadata for the current content of `directory`. Fields that can't be
+/// determined stay empty, and never stop a deployment.
 pub(super) fn of_directory(directory: &Path, message: Option<&str>) -> wire::Release {
     let status =
         git(directory, &["status", "--porcelain=v2", "--branch", "--untracked-files=normal"]);
@@ -78,10 +78,10 @@ fn first_set(names: &[&str]) -> String {
     names.iter().find_map(|name| variable(name)).unwrap_or_default()
 }
 
-/// The output of a command that has succeeded.
+/// Runs a git command, and returns its output if it succeeds.
 fn git(directory: &Path, arguments: &[&str]) -> Option<String> {
     let mut command = Command::new("git");
-    // Without these, a look at the status may write the index and start a monitor.
+    // Without these options, `git status` may write the index and start a file system monitor.
     command.args(["--no-optional-locks", "-c", "core.fsmonitor="]).args(arguments);
     let output = command.current_dir(directory).stdin(Stdio::null()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())

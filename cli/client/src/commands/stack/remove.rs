@@ -30,7 +30,7 @@ const ALIVE: RangeInclusive<TaskState> = TaskState::Assigned..=TaskState::Runnin
 /// Removes a stack. If one object can't be removed, the others still are.
 pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result<()> {
     check_name(stack)?;
-    // What the leader may remove is listed first, so that it can be named.
+    // First list the objects that the leader may remove, so that their names can be printed.
     let (volumes, listed) = tokio::join!(
         volumes_of(client, stack),
         try_join_all(KINDS.map(async |kind| of_stack(client, &format!("{kind}s"), stack).await))
@@ -58,7 +58,7 @@ pub(super) async fn remove(client: &Client, stack: &str, detach: bool) -> Result
     remove_objects(client, stack, earlier, detach).await
 }
 
-/// Has the leader forget the stack, or begin to remove it in order.
+/// Asks the leader to forget the stack, or to start removing it in order.
 async fn forget(client: &Client, stack: &str) -> Result<()> {
     // Scripts that call `docker` expect that the services are gone when the command returns.
     if crate::program::program_name() != "docker" {
@@ -119,7 +119,7 @@ async fn remove_objects(
     if errors.is_empty() { Ok(()) } else { Err(CliError::Several(errors.join("\n"))) }
 }
 
-/// The stack's status, while the leader is taking it apart.
+/// Returns the stack's status while the leader is removing it.
 async fn removal(client: &Client, stack: &str) -> Result<Option<StackStatus>> {
     match retry(client, || watch::status(client, stack)).await {
         Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => Ok(None),
@@ -140,7 +140,8 @@ async fn volumes_of(client: &Client, stack: &str) -> Result<Vec<Volume>> {
     Ok(volumes)
 }
 
-/// Says which data of a removed preview is still there. `before` are the volumes that it had.
+/// Reports which data of a removed preview still exists. `before` lists the volumes that the
+/// preview had.
 async fn name_remaining_data(client: &Client, stack: &str, before: &[Volume]) -> Result<()> {
     for volume in before {
         let kept = volume.former.iter().filter(|former| former.kept);
@@ -159,7 +160,7 @@ async fn name_remaining_data(client: &Client, stack: &str, before: &[Volume]) ->
 }
 
 async fn remove_one(client: &Client, kind: &str, object: &Object) -> Result<()> {
-    // The line comes afterwards, because a secret that backups need stays.
+    // Print the line only after the deletion, because a secret that backups need is not deleted.
     match client.delete(&[&format!("{kind}s"), &object.id]).send().await {
         Ok(()) | Err(CliError::Daemon { code: ErrorCode::NotFound, .. }) => {
             print(&format!("Removing {kind} {}\n", object.name()))

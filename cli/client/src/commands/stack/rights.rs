@@ -1,5 +1,5 @@
-//! The part of a plan that shows what a stack's files ask for beyond a plain container, and of the
-//! user's own machine.
+//! The part of a plan that lists the privileges that a stack's files request: anything beyond a
+//! plain container, and any access to the user's own machine.
 //!
 //! A plan lists only changes, but these lines cover the whole stack, and also the builds that are
 //! not due now.
@@ -15,7 +15,7 @@ use shoal_wire::docker::service::ServiceSpec;
 use shoal_wire::docker::task_spec::{ContainerSpec, SeccompMode};
 use std::path::{Path, PathBuf};
 
-/// One line for each right, below a heading; empty if there is none.
+/// Returns a heading and one line for each privilege; empty if there are none.
 pub(super) fn of_stack(loaded: &Loaded) -> String {
     let Loaded { stack, directory, foreign_files, .. } = loaded;
     let read = |path: &PathBuf| format!("the files read {} on this machine", path.display());
@@ -81,7 +81,7 @@ fn of_mount(mut mount: Mount) -> Option<String> {
     Some(format!("mounts {source} of its node, {access}{note}"))
 }
 
-/// A context inside the stack's own `directory` is no special right.
+/// A build context inside the stack's own `directory` needs no special privilege.
 fn of_build(args: &BuildArgs, directory: &Path) -> Vec<String> {
     let context = resolved(&args.context);
     let is_own = shoal_tree::normal(Path::new(&context)).starts_with(directory);
@@ -106,8 +106,8 @@ fn of_build(args: &BuildArgs, directory: &Path) -> Vec<String> {
     rights
 }
 
-/// The place that a path leads to, since a link in a repository can make any directory look like
-/// its own. The last parts of the path need not exist yet.
+/// Resolves the symlinks in a path, because a symlink in a repository can make any directory appear
+/// to be part of it. The last components of the path need not exist yet.
 fn resolved(text: &str) -> String {
     let path = Path::new(text);
     let real = path.ancestors().find_map(|start| {

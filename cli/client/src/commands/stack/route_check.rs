@@ -1,7 +1,9 @@
-//! Probes the routes of a stack before and after a deployment, which fails if it has broken one.
+//! Probes a stack's routes before and after a deployment. The deployment fails if it has broken a
+//! route.
 //!
-//! The release analysis compares two versions on one route. It can't see a second route, a first
-//! deployment, or a migration after which both versions fail. Nothing is rolled back here.
+//! This complements the release analysis, which only compares two versions on one route. That
+//! analysis misses a second route, a first deployment, and a migration after which both versions
+//! fail. This module rolls nothing back.
 
 use crate::client::Client;
 use crate::error::Result;
@@ -9,21 +11,22 @@ use crate::wait::{Changes, Look, retry, wait_until};
 use shoal_wire::v1::stack::{DeployOptions, PROBE_ROUTES, RouteProbe};
 use std::time::{Duration, Instant};
 
-/// A site that hangs must not hold up the deployment that repairs it.
+/// Timeout for the probes before a deployment. A site that hangs must not delay the deployment that
+/// repairs it.
 const BASELINE_WAIT_MAX: Duration = Duration::from_secs(3);
 const PERIOD: Duration = Duration::from_secs(1);
-/// How long a route must keep failing.
+/// How long a route must keep failing before it counts as broken.
 const ERROR_LASTS: Duration = Duration::from_secs(10);
-/// The same for the responses of a program that may still be starting.
+/// Like `ERROR_LASTS`, for responses which suggest that the program may still be starting.
 const START_LASTS: Duration = Duration::from_secs(60);
 
 /// What the routes responded before the deployment.
 pub(super) enum Baseline {
     Known(Vec<RouteProbe>),
-    /// They did not respond in time, so no failure is known to be the deployment's.
+    /// The routes did not respond in time, so no failure can be attributed to the deployment.
     Unknown,
-    /// A rollback, and a deployment after a failed one, are meant to repair the site. They fail
-    /// even if it was broken before.
+    /// A rollback, or a deployment after a failed one, is meant to repair the site. So a broken
+    /// route fails it even if the route was already broken.
     Irrelevant,
 }
 
@@ -37,7 +40,7 @@ pub(super) struct Broken {
 /// Probes the routes once. A daemon that is too old for that reports no route.
 ///
 /// # Errors
-/// No manager has responded, even after retries.
+/// Fails if no manager responds, even after retries.
 pub(super) async fn probe(client: &Client, stack: &str) -> Result<Vec<RouteProbe>> {
     match retry(client, async || client.v1(&PROBE_ROUTES, &[stack]).send().await).await {
         Err(error) if error.is_not_found() => Ok(Vec::new()),
@@ -54,8 +57,8 @@ pub(super) async fn baseline(client: &Client, stack: &str, options: &DeployOptio
     probes.await.ok().and_then(Result::ok).map_or(Baseline::Unknown, Baseline::Known)
 }
 
-/// Probes the routes until all work, or those that don't have failed for long enough. `first` has
-/// the first round.
+/// Probes the routes until all of them work, or the failing ones have failed for long enough.
+/// `first` contains the results of the first round.
 pub(super) async fn broken(
     client: &Client,
     stack: &str,
@@ -80,8 +83,9 @@ pub(super) async fn broken(
     outcome.await.unwrap_or_default()
 }
 
-/// Only a response replaces the last one. A round lacks a route if no manager or no proxy has
-/// responded, and that does not show that the route works.
+/// Merges a round into `probes`. A route's previous result is replaced only by a new response. A
+/// route is missing from a round if no manager or no proxy responded, which does not prove that it
+/// works.
 fn update(probes: &mut Vec<RouteProbe>, round: Vec<RouteProbe>) {
     probes.retain(|old| round.iter().all(|new| new.route != old.route));
     probes.extend(round);
@@ -97,13 +101,14 @@ fn evaluate(before: &Baseline, probes: &[RouteProbe]) -> Vec<Broken> {
             Baseline::Unknown => (None, false),
             Baseline::Irrelevant => (None, true),
         };
-        // An outage that this deployment has not caused is reported by its condition.
+        // An outage that this deployment did not cause is reported as a condition instead.
         if !probe.has_task && (!is_known || earlier.is_some_and(|old| !old.has_task)) {
             return None;
         }
         let earlier = earlier.filter(|old| old.has_task);
-        // Django answers 400 to a host name that its settings lack. Servers for other protocols
-        // answer 400 to every `GET`, so it counts only beside a better response.
+        // Django responds with 400 to a host name that is missing from its settings. But servers
+        // for other protocols respond with 400 to every `GET`. So 400 counts as a failure only if
+        // this route earlier, or an equivalent route, got a better response.
         let is_twin = |other: &&RouteProbe| {
             (&other.service, other.port, path(other)) == (&probe.service, probe.port, path(probe))
         };

@@ -1,4 +1,4 @@
-//! What an image is built from, as one digest that is the same in every checkout of a commit.
+//! Hashes an image's build inputs into one digest, which is the same in every checkout of a commit.
 
 use super::exposure::{self, EnvFiles, Exposure};
 use super::files::Loaded;
@@ -14,8 +14,8 @@ use shoal_model::image::stack_images::name_in;
 use shoal_model::stack::release::STAMP_BYTES;
 use std::collections::BTreeSet;
 
-/// The sources of one build. They are unknown if its context is remote, or can't be read, which the
-/// build then reports.
+/// The sources of one build. They are unknown if the build context is remote or unreadable. The
+/// build itself reports an unreadable context.
 #[derive(Default)]
 pub(super) struct Sources {
     pub(super) filter: Option<ContextFilter>,
@@ -48,7 +48,8 @@ impl Sources {
         Self { filter: Some(filter), private, env_files, warnings, notes, digest, references }
     }
 
-    /// Stands for the fact that `image`, a name with a digest, was built from these sources.
+    /// Returns the source hash, which records that `image`, a name with a digest, was built from
+    /// these sources.
     pub(super) fn stamp(&self, image: &str) -> Option<String> {
         let image = Reference::parse(image).ok()?;
         let both = sha256(format!("{} {}", self.digest.as_ref()?, image.digest()?));

@@ -19,7 +19,7 @@ use shoal_wire::v1::route::{ROUTES, RouteStatus, RoutesQuery};
 use shoal_wire::v1::stack::{Deployed, DeploymentFailure, DeploymentState, FAIL, StackStatus};
 use shoal_wire::v1::status::{Condition, STATUS, SubjectKind};
 
-/// The kinds of conditions which say that a service does not run as it should.
+/// The condition kinds that mean that a service is not running properly.
 const OUTAGES: [&str; 3] = ["replicas_missing", "crash_loop", "port_taken"];
 /// The kinds of conditions that a release can cause without being rolled back.
 const FAILING_REQUESTS: [&str; 3] = ["path_failing", "route_failing", "route_unanswered"];
@@ -27,7 +27,7 @@ const FAILING_REQUESTS: [&str; 3] = ["path_failing", "route_failing", "route_una
 /// What the leader has answered to a deployment.
 pub(super) struct Outcome {
     deployment_id: String,
-    /// Whether the stack keeps its version, and its networks, secrets and configs.
+    /// Whether the deployment left the stack's version, networks, secrets and configs unchanged.
     is_repeated: bool,
     unchanged_services: Vec<String>,
 }
@@ -43,11 +43,12 @@ impl Outcome {
     }
 }
 
-/// Checks the routes against those `before`, and prints the lines, if the deployment has completed.
-/// A failed query for the addresses or the conditions only shortens them.
+/// If the deployment has completed, compares the routes with their state `before` it, and prints
+/// the summary. If the query for the addresses or the conditions fails, the summary is just
+/// shorter.
 ///
 /// # Errors
-/// The deployment has broken a route, or the routes could not be checked.
+/// Fails if the deployment has broken a route, or if the routes could not be checked.
 pub(super) async fn show(
     client: &Client,
     stack: &str,
@@ -78,7 +79,7 @@ pub(super) async fn show(
         let reason = Vec::from_iter(broken.iter().map(|route| format!("it has broken {route}")));
         let deployment_id = outcome.deployment_id.clone();
         let failure = DeploymentFailure { deployment_id, reason: reason.join("; ") };
-        // Below feature level 11 the cluster can't store this, and the command fails all the same.
+        // Below feature level 11 the cluster can't store the failure. The command fails either way.
         drop(client.v1(&FAIL, &[stack]).body(&failure).send().await);
         return Err(CliError::NotConverged(broken_routes(stack, &status, &heading, &broken)));
     }
@@ -105,8 +106,8 @@ pub(super) async fn show(
     let conditions = health.map(|health| health.conditions).unwrap_or_default();
     let all = Vec::from_iter(services.iter().map(|service| service.spec.name.clone()));
     let began = status.versions.last().and_then(|version| human::parse(&version.created_at));
-    // A condition about requests outlasts the deployment that repairs the site, and may only begin
-    // while that runs.
+    // A condition about failing requests persists after the deployment that repairs the site, and
+    // may even first be raised during that deployment.
     let all = if matches!(before, Baseline::Irrelevant) { Vec::new() } else { all };
     outages(&conditions, (&all, began), &outcome.unchanged_services).iter().for_each(objects::warn);
     Ok(())
@@ -132,9 +133,10 @@ fn broken_routes(stack: &str, status: &StackStatus, heading: &str, broken: &[Bro
     )
 }
 
-/// The problems of the services that the deployment has not changed, and so may not have waited
-/// for, and the failed requests of `all` its services since it `began`. An older condition about
-/// requests is left out, because it lasts some seconds longer than the release that fixes it.
+/// Returns the problems of the services that the deployment did not change, and so may not have
+/// waited for. Also returns the failed requests of `all` its services since it `began`. An older
+/// condition about requests is left out, because it persists for a few seconds after the release
+/// that fixes it.
 fn outages(
     conditions: &[Condition],
     (all, began): (&[String], Option<Timestamp>),
@@ -157,7 +159,8 @@ fn outages(
 fn idle_rollback(stack: &str, status: &StackStatus, outcome: &Outcome) -> Option<String> {
     let number = status.versions.last()?.restores?;
     let is_idle = outcome.unchanged_services.len() >= status.services.len();
-    // An unchanged deployment after a rollback keeps that version, and is no rollback itself.
+    // An unchanged deployment after a rollback keeps the rollback's version, but is not itself a
+    // rollback.
     (is_idle && !outcome.is_repeated && status.pruned.is_empty()).then(|| {
         format!(
             "the rollback to version {number} has changed no service. To go further back, choose a \

@@ -10,8 +10,8 @@ use shoal_wire::v1::stack::{STATUS, StackUpdate, WATCH_STACK};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The daemon sends a line each second. After this long without one, the stream is opened anew,
-/// which tells why.
+/// The daemon sends a line every second. After this long without one, the stream is reopened, which
+/// reveals the cause.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// How often a daemon of 0.1.0, which has no such stream, is asked for the status.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
@@ -31,11 +31,10 @@ impl<'a> Updates<'a> {
         Self { client, stack, lines: None, is_polling: false }
     }
 
-    /// Waits for an update, and returns the newest that has arrived. Those of a daemon of 0.1.0
-    /// have no notes.
+    /// Waits for an update, and returns the newest one that has arrived. Updates from a 0.1.0
+    /// daemon have no notes.
     ///
-    /// A stream that breaks is opened again. The error is that of a request which [`retry`] has
-    /// given up on.
+    /// A broken stream is reopened. Fails only when [`retry`] gives up on a request.
     pub(super) async fn next(&mut self) -> Result<StackUpdate> {
         if let Some(update) = self.read().await {
             return Ok(update);

@@ -16,7 +16,8 @@ use std::io::{self, IsTerminal as _};
 const WAYS_OUT: &str = "`--variables stored` deploys with what the cluster has, and \
     `--variables local` replaces that with these files";
 
-/// Finds out whose values count. The user is asked if a local file differs from the cluster.
+/// Decides whether the local values or the cluster's are used. Prompts the user if a local file
+/// differs from the cluster.
 pub(super) async fn choose(
     client: &Client,
     stack: &str,
@@ -74,8 +75,8 @@ async fn differences(
     Ok(lines.collect())
 }
 
-/// Goes on only with the user's consent if a target's file lacks variables that its services have
-/// had from `.env`.
+/// Asks for confirmation if a target's env file lacks variables that its services previously got
+/// from `.env`.
 pub(super) fn confirm_lost(taken: &Taken, args: &DeployArgs) -> Result<()> {
     if taken.lost.is_empty() {
         return Ok(());
@@ -94,8 +95,8 @@ pub(super) fn confirm_lost(taken: &Taken, args: &DeployArgs) -> Result<()> {
     consent::ask(&text, &advice)
 }
 
-/// Says what the deployment changes in the cluster. `is_detailed`: also what it takes from there,
-/// which is the same each time.
+/// Describes which stored variables the deployment changes. With `is_detailed`, also describes
+/// those that it reads from the cluster, which are the same every time.
 pub(super) fn notes(
     stack: &Stack,
     stored: &StackVariables,
@@ -134,7 +135,7 @@ pub(super) fn notes(
     notes
 }
 
-/// What to say if the deployment fails. `None`: it brings no new stored value.
+/// Returns the note to print if the deployment fails. `None` if the deployment stores no new value.
 pub(super) fn note_for_failure(stored: &StackVariables, taken: &Taken) -> Option<String> {
     let new = taken.request.values.iter().map(|variable| &variable.key);
     let pending = stored.variables.iter().filter(|it| it.state == VariableState::Pending);

@@ -22,10 +22,10 @@ use shoal_wire::v1::stack::{
 use similar::TextDiff;
 use std::time::Duration;
 
-/// After this long, a comparison settles for a longer diff than the shortest.
+/// Time limit for computing a diff. After it, the diff may be longer than the minimal one.
 const DIFF_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// A summary names at most so many services, and counts more.
+/// Maximum number of services that a summary lists by name. More are only counted.
 const NAMED_SERVICES_MAX: usize = 3;
 /// The table cuts a longer message. `--format` shows all of it.
 const MESSAGE_CHARS_MAX: usize = 50;
@@ -143,8 +143,8 @@ pub(super) async fn text(client: &Client, stack: &str, version: u64) -> Result<S
     Ok(as_text(content(client, stack, version).await?))
 }
 
-/// The resolved file, and below it as comments what the file does not say: the digests, and the
-/// versions of data.
+/// Returns the resolved Compose file, followed by comments with what the file does not show: the
+/// digests, and the versions of data.
 fn as_text(content: StackContent) -> String {
     let StackContent { file, images, secrets, configs, project_files, .. } = content;
     let images = images.iter().map(|(name, image)| format!("# image of {name}: {image}"));
@@ -247,7 +247,7 @@ pub(super) async fn roll_back(
     )))
 }
 
-/// Asks about each service with data that the rollback would leave as it is.
+/// Prompts the user about each service with data that the rollback would leave unchanged.
 async fn choose_services(
     client: &Client,
     stack: &str,
@@ -255,7 +255,7 @@ async fn choose_services(
 ) -> Result<()> {
     let mut plan = request.clone();
     plan.options.plan = true;
-    // An error comes again with the rollback itself.
+    // Ignore an error here, because the rollback itself will report it again.
     let planned = client.v1(&ROLL_BACK, &[stack]).body(&plan).send().await.unwrap_or_default();
     let Some(number) = planned.restores.filter(|_| !planned.spared.is_empty()) else {
         return Ok(());
@@ -274,8 +274,8 @@ pub(super) async fn wait(client: &Client, stack: &str, quiet: bool) -> Result<()
     masking::install(Some(env::mask(client, stack).await));
     let status = retry(client, || watch::status(client, stack)).await?;
     let deployment_id = status.versions.last().cloned().unwrap_or_default().deployment_id;
-    // What was done before this command began is no news, and must not read as if it happened
-    // again.
+    // Don't report steps that finished before this command began: they would read as if they had
+    // happened again.
     let settled = status.services.into_iter().filter(|service| service.stage != Stage::Waiting);
     let unchanged = settled.map(|service| service.name).collect();
     let deployed = Deployed { deployment_id, unchanged, ..Deployed::default() };

@@ -1,4 +1,4 @@
-//! Shows a deployment while the leader carries it out. Nothing here affects it.
+//! Shows a deployment's progress while the leader runs it. Nothing here affects the deployment.
 
 use super::board::{self, Board};
 use super::objects::{self, warn};
@@ -91,8 +91,8 @@ fn describe(change: &ObjectChange, is_plan: bool) -> String {
     format!("{kind} {name}: {what}\n")
 }
 
-/// Waits until the deployment has ended. With `detach`, only until the leader has done all that
-/// needs no waiting.
+/// Waits until the deployment has ended. With `detach`, waits only until the leader has done every
+/// step that it can do immediately.
 pub(super) async fn follow(
     client: &Client,
     stack: &str,
@@ -133,12 +133,12 @@ struct Watcher<'a> {
     detach: bool,
     quiet: bool,
     board: Board,
-    /// The released services by name, each with its last stage, what was said about it, and the
-    /// time of its release.
+    /// The released services by name, each with its last stage, the explanations already printed,
+    /// and the time of its release.
     seen: BTreeMap<String, (Stage, Reasons, Instant)>,
     /// The services that have converged, but whose images may still be on one node only.
     copies: BTreeMap<String, CopyWait>,
-    /// The services of which the user was told that they have become jobs.
+    /// The services that were already reported to the user as having become jobs.
     new_jobs: BTreeSet<String>,
     warned: BTreeSet<String>,
     /// How many of the pruned objects were printed.
@@ -233,7 +233,7 @@ impl Watcher<'_> {
         for service in status.services.iter().filter(released) {
             self.show_service(service, notes.get(&service.name)).await?;
         }
-        // A deployment that goes back needs no copy of what it has taken away.
+        // If a service is rolled back, its new image no longer needs a second copy.
         self.copies.retain(|name, _| {
             status.services.iter().any(|service| service.name == *name && is_in_force(service))
         });
@@ -245,7 +245,7 @@ impl Watcher<'_> {
             print(&format!("Removing {object}\n"))?;
         }
         self.pruned = status.pruned.len();
-        // A service that has converged has its line above the board.
+        // A service that has converged is printed above the live display instead.
         let mut rows: Vec<_> = status.services.iter().filter(|_| self.board.is_live).collect();
         rows.retain(|row| row.stage != Stage::Converged || self.copies.contains_key(&row.name));
         let rows = rows.iter().map(|row| {
@@ -258,7 +258,7 @@ impl Watcher<'_> {
         Ok(())
     }
 
-    /// Without `notes`, this asks the daemon for what they would say.
+    /// If `notes` is missing, requests the same information from the daemon.
     async fn show_service(
         &mut self,
         service: &ServiceStatus,
@@ -297,7 +297,7 @@ impl Watcher<'_> {
                 eprint!("{news}");
             }
         }
-        // A service whose tasks are ready may still wait for a node, and then says so.
+        // A service whose tasks are ready may still be waiting for a node. If so, show that.
         let settling = service.progress.iter().filter(|progress| progress.phase == Phase::Settling);
         let early = settling.flat_map(|progress| &progress.warnings);
         for warning in early.chain(notes.iter().flat_map(|notes| &notes.warnings)) {
@@ -336,7 +336,7 @@ impl Watcher<'_> {
     }
 }
 
-/// Whether the service has converged, and not by going back.
+/// Whether the service has converged without being rolled back.
 fn is_in_force(service: &ServiceStatus) -> bool {
     service.stage == Stage::Converged && outcome::runs(service) != Some(RunningVersion::Previous)
 }

@@ -4,8 +4,9 @@ use crate::commands::prune;
 use crate::error::{CliError, Result};
 use shoal_compose::Stack;
 
-/// Puts the answers into the specs, where the stack remembers them. Without a terminal nobody is
-/// asked, and the leader's refusal names the key that answers.
+/// Prompts the user, and records the answers in the specs, so that the stack remembers them.
+/// Without a terminal there is no prompt, and the leader's error names the Compose key to set
+/// instead.
 pub(super) fn confirm(stack: &mut Stack) -> Result<()> {
     if !super::consent::can_ask() {
         return Ok(());

@@ -128,7 +128,7 @@ async fn make(client: &Client, volume: &Volume, args: &BackupArgs) -> Result<()>
     outcome
 }
 
-/// Names and returns the other volumes of the group that the backup `id` takes along.
+/// Prints and returns the other volumes of the consistency group that the backup `id` includes.
 async fn taken_along(client: &Client, volume: &Volume, id: &String) -> Result<Vec<Volume>> {
     let mut along = Vec::new();
     for other in &volume.together {

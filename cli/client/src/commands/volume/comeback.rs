@@ -15,17 +15,17 @@ use shoal_wire::v1::progress::{PROGRESS, Phase, Progress};
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
-/// A task that has no node after this time is held back by something else, such as a paused node or
-/// another volume.
+/// A task that is still unscheduled after this time is blocked by something else, such as a paused
+/// node or another volume.
 const PLACEMENT_MAX: Duration = Duration::from_secs(5);
-/// A database that replays a long log can take minutes to start.
+/// Timeout for a task's start. A database that replays a long log can take minutes to start.
 const START_MAX: Duration = Duration::from_secs(600);
 
-/// Where a service stands on one node.
+/// A service's state on one node.
 #[derive(Debug, PartialEq, Eq)]
 enum ServiceOnNode {
     Serving,
-    /// It wants no task there, as a job between its runs.
+    /// The service needs no task on that node, as with a job between its runs.
     Idle,
     Starting,
     Unplaced,
@@ -67,7 +67,7 @@ async fn await_service(
     let mut was_serving = false;
     wait_until(Changes::watch(client, "service,task", Some(service)).await, async || {
         let (progress, mut own) = match retry(client, || look(client, service)).await {
-            // The service was removed, or the daemon is of 0.1.0 and can't tell.
+            // The service was removed, or the daemon is version 0.1.0 and can't report progress.
             Err(error) if error.is_not_found() => return Ok(Look::Done(())),
             answer => answer?,
         };
@@ -86,7 +86,8 @@ async fn await_service(
             )));
         }
         let standing = standing(&progress, &own);
-        // A task may crash between the two reads of one look, so it takes a second look to be sure.
+        // A task may crash between the two requests of one poll, so confirm the result with a
+        // second poll.
         let is_confirmed = std::mem::replace(&mut was_serving, standing == ServiceOnNode::Serving);
         match standing {
             ServiceOnNode::Idle => {}
@@ -112,8 +113,8 @@ async fn await_service(
     .await
 }
 
-/// The tasks are read first, so that the progress knows of each one that has just started, or has
-/// crashed since.
+/// Reads the tasks before the progress, so that the progress reflects every task that has just
+/// started or has crashed since.
 async fn look(client: &Client, service: &str) -> Result<(Progress, Vec<Task>)> {
     let filters = HashMap::from([("service".to_owned(), vec![service.to_owned()])]);
     let tasks = tasks::fetch(client, &filters).await?;

@@ -59,8 +59,8 @@ fn needs_snapshots(policy: &VolumePolicy) -> bool {
     policy.copies.is_some() || policy.snapshots.as_ref().is_some_and(SnapshotPolicy::is_enabled)
 }
 
-/// Says what becomes of the snapshots of a volume whose settings were turned off. The leader may
-/// have kept them.
+/// Reports what happens to a volume's snapshots after its settings were turned off. The leader may
+/// have kept the snapshots.
 fn tell_layout(volume: &Volume) -> Result<()> {
     let name = &volume.name;
     if needs_snapshots(&volume.policy) {
@@ -114,7 +114,8 @@ fn set(policy: &mut VolumePolicy, flags: &CopyFlags, name: &str) -> Result<()> {
     Ok(())
 }
 
-/// Copies and snapshots share one image, so whichever is on gets the size that the volume has had.
+/// Standby copies and snapshots share one disk image, so whichever feature is enabled gets the
+/// volume's existing size.
 fn set_snapshots(policy: &mut VolumePolicy, flags: &CopyFlags, size_bytes: u64) {
     if let Some(enabled) = flags.snapshots {
         policy.snapshots = Some(SnapshotPolicy { enabled: Some(enabled), size_bytes: 0 });
@@ -140,7 +141,7 @@ fn set_size(policy: &mut VolumePolicy, flags: &CopyFlags, name: &str) -> Result<
     policy.copies.as_mut().map_or(Ok(()), |copies| apply(copies, &size))
 }
 
-/// Waits until the volume is as safe as its policy asks.
+/// Waits until the volume has the protection that its policy requires.
 async fn wait(client: &Client, before: &Volume, has_copies: bool) -> Result<()> {
     let mut fine_at = Instant::now();
     watch(client, &before.id, |now| {
@@ -210,7 +211,8 @@ fn problem(volume: &Volume) -> Option<String> {
     } else if volume.operation.is_some() {
         None
     } else {
-        // The first copy and the images take as long as their bytes need.
+        // The first copy and the images take time in proportion to their size, so "not armed"
+        // counts as a problem only after they are done.
         let is_copied = volume.copies.iter().all(|copy| copy.as_of.is_some() && !copy.lacks_images);
         volumes::problems(volume).next().or(volumes::not_armed(volume).filter(|_| is_copied))
     }

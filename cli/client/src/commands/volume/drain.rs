@@ -1,4 +1,4 @@
-//! Moves the volumes off a node before its drain. The leader names them.
+//! Moves the volumes off a node before it is drained. The leader supplies the list of volumes.
 
 use super::{follow, replace};
 use crate::client::Client;

@@ -18,12 +18,12 @@ use shoal_wire::v1::word;
 use std::io::Read as _;
 use std::time::{Duration, Instant};
 
-/// How long a waiting command outlasts a cluster without a leader, or a restart of its daemon.
+/// How long a waiting command tolerates a cluster without a leader, or a restart of its daemon.
 const NO_ANSWER_MAX: Duration = Duration::from_secs(120);
 /// How long the report of an operation waits for the name of the retained volume.
 const ASIDE_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The id of a request, which makes it safe to repeat.
+/// Generates a request id, which makes the request safe to retry.
 pub(crate) fn new_id() -> Result<String> {
     let mut bits = [0; 16];
     let read = std::fs::File::open("/dev/urandom").and_then(|mut it| it.read_exact(&mut bits));
@@ -35,8 +35,8 @@ pub(super) async fn find(client: &Client, name: &str) -> Result<Volume> {
     retry(client, || client.v1(&INSPECT, &[name]).send()).await
 }
 
-/// Ctrl-C only ends the waiting. It is a failure, so that a script does not go on as if the work
-/// were done.
+/// Ctrl-C only stops the waiting. It counts as a failure, so that a script does not continue as if
+/// the work were done.
 pub(super) async fn interruptible<T>(
     work: impl Future<Output = Result<T>>,
     hint: &str,
@@ -102,14 +102,15 @@ async fn policy_warnings(client: &Client, id: &str, change: &PolicyChange) -> Re
     }
 }
 
-/// How the work on a volume stands.
+/// The state of an operation on a volume.
 pub(crate) enum Step<T> {
     Done(T),
     /// What is going on. It is shown unless it is empty, or was shown last.
     Pending(String),
 }
 
-/// Gives `judge` the volume at once, and then after each change, until it is done or fails.
+/// Calls `judge` with the volume immediately, and then after each change, until `judge` reports
+/// completion or fails.
 pub(crate) async fn watch<T>(
     client: &Client,
     id: &str,

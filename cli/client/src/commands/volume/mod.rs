@@ -46,7 +46,8 @@ pub(crate) async fn dispatch(client: &Client, command: VolumeCommand) -> Result<
                 client.post(&["volumes", "create"]).body(&request).json::<Volume>().await?;
             print(&format!("{}\n", volume.name))
         }
-        // Only admins see the volumes of a machine. Everybody else means those of the cluster.
+        // Only admins can see a machine's local volumes. For everybody else, list the cluster's
+        // volumes.
         VolumeCommand::Ls { list, cluster } => {
             if cluster || !client.is_admin().await? {
                 return ls_cluster(&client.of_cluster(), list).await;
@@ -105,7 +106,7 @@ async fn of_cluster(client: &Client, name: &str) -> Result<serde_json::Value> {
     serde_json::to_value(client.v1(&INSPECT, &[name]).send().await?).map_err(protocol)
 }
 
-/// Adds to "no such volume" where it is, if the cluster knows that.
+/// Extends a "no such volume" error with the volume's location, if the cluster knows it.
 async fn or_elsewhere<T>(client: &Client, name: &str, answer: Result<T>) -> Result<T> {
     let Err(CliError::Daemon { status, code: code @ ErrorCode::NotFound, mut message }) = answer
     else {
@@ -133,7 +134,7 @@ async fn ls(client: &Client, args: ListArgs) -> Result<()> {
 
 async fn rm_cluster(client: &Client, names: &[String]) -> Result<()> {
     for_each(names, async |name| {
-        // A volume that can't be found gets its error from the removal.
+        // If the volume can't be found, the removal request reports the error.
         let found = client.v1(&INSPECT, &[name]).send().await.ok();
         client.v1(&REMOVE, &[name]).send().await?;
         if let Some(volume) = found {

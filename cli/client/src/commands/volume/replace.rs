@@ -1,7 +1,7 @@
 //! `volume move`, `failover`, `reset`, `adopt`, `acknowledge` and `cancel`.
 //!
-//! A function that follows operations returns the ids of the volumes whose operations it has seen
-//! to their end.
+//! The functions that wait for operations return the ids of the volumes whose operations they saw
+//! finish.
 
 use super::follow::{self, find, how_to_cancel, interruptible, new_id};
 use crate::args::volume::{AdoptArgs, PlaceFlags, ReplaceArgs, VolumeArg};
@@ -40,7 +40,7 @@ pub(super) async fn move_volume(
     interruptible(move_to(client, &volume, node, args.detach), &how_to_cancel(&args.volume)).await
 }
 
-/// Moves a volume. The leader also moves those that a task mounts together with it.
+/// Moves a volume. The leader also moves any volumes that a task mounts together with this one.
 pub(super) async fn move_to(
     client: &Client,
     volume: &Volume,
@@ -53,8 +53,8 @@ pub(super) async fn move_to(
     follow_all(client, (volume, &id), &before, detach).await
 }
 
-/// Follows an operation, and those that the leader has begun with it. `before` are all volumes
-/// before the request.
+/// Waits for an operation, and for the operations that the leader started along with it. `before`
+/// lists all volumes as they were before the request.
 pub(super) async fn follow_all(
     client: &Client,
     (volume, id): (&Volume, &str),

@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::error::Result;
 use shoal_wire::v1::replacement::{HeldVolume, Rescue};
 
-/// Waits for the operation that an earlier command or the leader has begun on the volume, if there
-/// is one. One that fails is only shown, because the volume is then as it was.
+/// Waits for any operation that an earlier command or the leader has started on the volume. If that
+/// operation fails, the failure is only printed, because the volume is then unchanged.
 pub(crate) async fn await_operation(client: &Client, id: &str) -> Result<()> {
     let volume = follow::find(client, id).await?;
     if let Some(begun) = &volume.operation
@@ -23,7 +23,8 @@ pub(crate) async fn await_operation(client: &Client, id: &str) -> Result<()> {
 /// Moves, fails over or restores the volume, and waits for that. It never forces an operation, and
 /// resets nothing.
 ///
-/// `target` gets a volume that is moved or restored. Without it, the leader chooses.
+/// `target` is the node to which the volume is moved or restored. Without it, the leader chooses
+/// the node.
 pub(crate) async fn carry_out(
     client: &Client,
     volume: &HeldVolume,

@@ -1,5 +1,5 @@
-//! `volume backups`, `volume restore` and `volume fetch`. The leader chooses the backup, and this
-//! asks the user if it can't.
+//! `volume backups`, `volume restore` and `volume fetch`. The leader chooses the backup. If it
+//! can't, the user is prompted.
 
 use super::follow::{self, how_to_cancel, interruptible, new_id};
 use crate::archive;
@@ -63,7 +63,7 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
             "Age": human::parse(&it.at).map(|at| volumes::age(now.since(at).as_secs())),
             "Size": it.size_bytes.map_or_else(|| "-".to_owned(), volumes::size),
             "Host": it.host,
-            // A manager of 0.1.0 does not say what it knows about a backup.
+            // A 0.1.0 manager does not report a backup's status.
             "Standing": if is_old { String::new() } else { standing },
             "With": it.with.join(","),
             "Instant": it.instant.as_deref().unwrap_or_default(),
@@ -71,13 +71,13 @@ pub(super) async fn list_backups(client: &Client, args: &BackupsArgs) -> Result<
     }));
     let style =
         ListStyle { format: args.format.as_deref(), quiet: args.quiet.then_some("Snapshot") };
-    // The last column tells a reader something only if a snapshot is not one of the cluster's own.
+    // The last column is useful only if some snapshot was not made by this cluster.
     let are_known = listed.iter().all(|it| it.standing == BackupStanding::Known);
     let shown = COLUMNS.len() - usize::from(are_known && style.format.is_none());
     print(&list::render(&rows, &COLUMNS[..shown], &[], &style)?)
 }
 
-/// Returns the ids of the volumes that are restored, unless it was not to wait for that.
+/// Returns the ids of the restored volumes, unless the user chose not to wait.
 pub(super) async fn restore(client: &Client, args: &RestoreArgs) -> Result<Vec<String>> {
     let mut request = NewRestore {
         id: new_id()?,
@@ -116,8 +116,8 @@ pub(super) async fn restore(client: &Client, args: &RestoreArgs) -> Result<Vec<S
     interruptible(await_all(client, args, &before, restores), &hint).await
 }
 
-/// Sends the request, and shows what has begun. A doubt about one volume comes back as it does with
-/// `--all`.
+/// Sends the request, and prints the restores that have started. If the leader needs a choice for a
+/// single volume, that error is returned in `refused`, as it is with `--all`.
 async fn begin(client: &Client, request: &NewRestore) -> Result<Restores> {
     let restores = match retry(client, || client.v1(&RESTORE, &[]).body(request).send()).await {
         Err(CliError::Daemon { code: code @ ErrorCode::ChoiceNeeded, message, .. }) => Restores {
@@ -139,7 +139,8 @@ async fn begin(client: &Client, request: &NewRestore) -> Result<Restores> {
     Ok(restores)
 }
 
-/// The user's answer to the leader's doubts. `None`: there are none, or nobody is there to ask.
+/// Prompts the user for the choice that the leader could not make. Returns `None` if no choice is
+/// needed, or if there is no terminal.
 fn ask(restores: &Restores, is_all: bool) -> Option<Result<String>> {
     let mut doubts =
         restores.refused.iter().filter(|error| error.code == ErrorCode::ChoiceNeeded).peekable();

@@ -14,8 +14,8 @@ use shoal_wire::v1::word;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-/// The attributes that are shown of the managers' events. Among the others is the message of a
-/// commit.
+/// The attributes of the managers' events that the report includes. The excluded ones include
+/// commit messages.
 const CLUSTER_ATTRIBUTES: &[&str] = &[
     "name",
     "kind",
@@ -62,7 +62,8 @@ pub(super) fn status(status: &Status) -> Vec<Line> {
         .with("managers", count(&status.managers))
         .with("replicas", count(&status.replicas))
         .flag("stale", status.stale);
-    // The daemon keeps whatever may hold a password out of the reason, and puts it into the quote.
+    // The reason is safe to include: the daemon puts anything that may contain a password into the
+    // log excerpt instead.
     let condition = |it: &Condition| {
         Line::new(it.severity)
             .with("kind", &it.kind)
@@ -251,7 +252,7 @@ pub(super) fn events(all: &[EventLine]) -> Vec<Line> {
 }
 
 fn event(event: &Event) -> Line {
-    // The command of an exec follows the first word.
+    // Keep only the first word, because an exec's action is followed by its command line.
     let action = event.action.split([':', ' ']).next().unwrap_or_default();
     let line = Line::new(format!("{} {} {action}", event.time, event.kind));
     let line = line.with("tone", word(&event.tone)).with_all("node", &event.node);

@@ -28,12 +28,12 @@ pub(super) fn checks(report: &Report) -> Vec<Line> {
     findings.into_iter().map(line).collect()
 }
 
-/// Whether the message may repeat what the user has configured, or what another program has said
-/// about that.
+/// Whether the message may contain the user's configuration, or another program's output about that
+/// configuration.
 fn may_quote(finding: &Finding) -> bool {
     match finding.check {
-        // Its problems quote the configuration file, and the daemon's warnings, such as restic's
-        // words about a repository.
+        // This check's problems quote the configuration file and the daemon's warnings, such as
+        // restic's errors about a repository.
         Check::Daemon => finding.status >= Status::Warning,
         Check::Other => true,
         Check::Kernel

@@ -8,12 +8,12 @@
 //!
 //! # Invariants
 //!
-//! The file holds no secret, because no answer is ever printed as a whole. Each field is chosen by
-//! name, so one that the API gains later stays out. Choose only names, ids, addresses, states,
-//! numbers and times. Never choose a label, an option, a URL or the text of an error, which may
-//! quote any of those.
+//! The file contains no secrets, because no response is ever printed in full. Each field is
+//! selected by name, so fields that are added to the API later stay out. Select only names, ids,
+//! addresses, states, numbers and times. Never select a label, an option, a URL, or an error
+//! message, which may quote any of those.
 //!
-//! A question that fails or takes too long costs only its own section.
+//! A request that fails or times out affects only its own section.
 
 mod cluster;
 mod machine;
@@ -39,10 +39,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 use text::{Answer, Missing, section};
 
-/// The longest wait for an answer. All questions are asked side by side, so this also bounds the
-/// command.
+/// Timeout for one request. All requests run concurrently, so this also limits the whole command.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-/// How many events each of their two sections asks for.
+/// How many events are requested for each of the two event sections.
 const EVENT_COUNT: usize = 200;
 
 const PREFACE: &str = "\
@@ -72,7 +71,8 @@ pub(super) async fn write(
         machine,
         cluster,
     ];
-    // A file that exists may be readable by others, or be a link that somebody has planted.
+    // Never reuse an existing file: it may be readable by others, or be a symlink that an attacker
+    // has planted.
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
     let mut file = file.map_err(CliError::file("create", &path))?;
     file.write_all(parts.concat().as_bytes()).map_err(CliError::file("write", &path))?;
@@ -99,7 +99,8 @@ async fn about_machine(client: &Client) -> String {
     .concat()
 }
 
-/// If the context knows other managers, they answer for a machine that is down.
+/// If the context's machine is down, the requests fail over to any other managers that the context
+/// knows.
 async fn about_cluster(client: &Client) -> String {
     let client = &client.of_cluster();
     let (status, nodes, services, tasks, stacks, volumes, routes, networks, important, latest) = tokio::join!(
@@ -150,8 +151,8 @@ async fn ask<T>(question: impl Future<Output = Result<T>>) -> Answer<T> {
     }
 }
 
-/// Goes by the kind of the error, because its text may quote an address with a password, or a part
-/// of an answer.
+/// Describes the error by its kind only, because its text may contain an address with a password,
+/// or part of a response.
 fn why_missing(error: &CliError) -> Missing {
     let reason = match error {
         CliError::Daemon { code, .. } => match code {

@@ -32,7 +32,7 @@ impl Line {
         self
     }
 
-    /// Adds a field with commas between its values. That may also be an `Option`.
+    /// Adds a field with comma-separated values. The values may also be given as an `Option`.
     pub(super) fn with_all(
         self,
         key: &str,
@@ -50,8 +50,8 @@ impl Line {
     }
 }
 
-/// A heading with the lines for an answer. The last lines are left out if there are too many, so
-/// the gravest belong first.
+/// Formats a section: a heading, and the lines for a response. If there are too many lines, the
+/// last ones are dropped, so put the most severe first.
 pub(super) fn section<T>(
     title: &str,
     answer: &Answer<T>,

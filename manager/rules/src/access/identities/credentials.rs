@@ -1,4 +1,5 @@
-//! Issues credentials: their lifetimes, their number, and what can be exchanged for one.
+//! Issues credentials, limits their lifetime and number, and exchanges invitations and links for
+//! them.
 
 use crate::Failure;
 use shoal_model::access::{
@@ -18,16 +19,19 @@ pub(super) const DAY: Duration = HOUR.saturating_mul(24);
 const CREDENTIALS_MAX: usize = 2_000;
 /// The maximum number of certificates of one person, who has one for each computer.
 const CERTIFICATES_MAX: usize = 20;
-/// The links and sessions that one credential has made. A further one replaces the oldest.
+/// Maximum number of links and sessions created from one credential. Beyond that, a new one
+/// replaces the oldest.
 const CHILDREN_MAX: usize = 10;
-/// The sessions of one subject of a provider. A further one replaces the oldest.
+/// Maximum number of sessions for one subject of a login provider. Beyond that, a new one replaces
+/// the oldest.
 const SESSIONS_MAX: usize = 100;
-/// How long the trade of an invitation can be repeated by a client that has lost the answer.
+/// How long a client that lost the response can retry redeeming an invitation.
 pub(super) const REPEAT_MAX: Duration = Duration::from_secs(300);
 /// The maximum number of characters of a subject, and of the name of a device.
 const TEXT_CHARS_MAX: usize = 255;
 
-/// When a credential ends that is made now. Only a certificate lasts as long as its identity.
+/// Returns the expiry time of a credential created now. Only a certificate lasts as long as its
+/// identity.
 pub(super) fn expiry(
     kind: CredentialKind,
     lifetime: Option<Duration>,
@@ -50,7 +54,7 @@ pub(super) fn expiry(
     Ok(Some(now.plus(lifetime)))
 }
 
-/// The credential that `new` asks for. It ends with its identity at the latest.
+/// Builds the credential that `new` requests. It expires no later than its identity.
 pub(crate) fn credential(
     identity: &Identity,
     new: &NewCredential,
@@ -71,7 +75,8 @@ pub(crate) fn credential(
     })
 }
 
-/// Makes `new` end with the login `parent_id` at the latest. `None` is root, who has no login.
+/// Ties `new` to the login `parent_id`, so that it ends no later than that login. `None` means
+/// root, who has no login.
 pub(super) fn tie(
     state: &State,
     new: &mut Credential,
@@ -86,8 +91,8 @@ pub(super) fn tie(
     Ok(())
 }
 
-/// The writes that store `new` within the bounds. There are none if an earlier attempt has stored
-/// it.
+/// Returns the writes that store `new` within the limits. There are none if an earlier attempt
+/// already stored it.
 pub(crate) fn store(
     state: &State,
     identity: &Identity,
@@ -106,7 +111,7 @@ pub(crate) fn store(
         return Err(Failure::precondition(format!("user `{name}` has expired: create it again")));
     }
     let is_alike = |old: &&Credential| {
-        // A person has one invitation, whoever has made it.
+        // A person has at most one invitation, regardless of who created it.
         (old.kind, &old.subject) == (new.kind, &new.subject)
             && (old.parent == new.parent || new.kind == CredentialKind::Invitation)
     };
@@ -136,13 +141,13 @@ fn full(name: &str, bound: usize) -> Failure {
     ))
 }
 
-/// Fails if the credential is gone. So of two entries that trade the same one, the store takes only
-/// the first.
+/// Returns a removal that fails if the credential no longer exists. So if two entries redeem the
+/// same credential, the store accepts only the first.
 pub const fn removal(id: CredentialId) -> StoreAction {
     StoreAction::Remove { key: ObjectKey::Credential(id), version: None }
 }
 
-/// The valid credential that is handed in, and its identity.
+/// Looks up the presented credential and its identity, if the credential is valid.
 fn handed_in<'a>(
     state: &'a State,
     digest: &CredentialDigest,
@@ -161,9 +166,9 @@ fn handed_in<'a>(
     })
 }
 
-/// Trades an invitation for a certificate. The same trade may be asked for again, and then writes
-/// nothing. That works only for `REPEAT_MAX`, because a used invitation and a certificate prove
-/// nothing: neither is kept secret.
+/// Exchanges an invitation for a certificate. Repeating the same exchange succeeds and writes
+/// nothing. That is allowed only for `REPEAT_MAX`, because neither a used invitation nor a
+/// certificate is kept secret, so presenting them proves nothing.
 pub fn redeem_invitation(
     state: &State,
     invitation: &CredentialDigest,
@@ -190,7 +195,7 @@ pub fn redeem_invitation(
     Ok((actions, new))
 }
 
-/// A link or a session that ends with the credential `parent_id` at the latest.
+/// Builds a link or a session that ends no later than the credential `parent_id`.
 fn child(
     state: &State,
     parent_id: CredentialId,
@@ -222,8 +227,8 @@ pub fn create_link(
     Ok(child(state, parent_id, CredentialKind::Link, link, now)?.0)
 }
 
-/// Trades the code of a link for a session. A manager chooses the session, so it exists only if
-/// this trade has made it.
+/// Exchanges a link's code for a session. A manager generates the session, so it can only exist if
+/// this exchange created it.
 pub fn redeem_link(
     state: &State,
     link: &CredentialDigest,

@@ -43,7 +43,7 @@ fn validate_one(grant: &Grant) -> Result<(), Failure> {
     Err(Failure::invalid(refusal))
 }
 
-/// The grants after `change`. A change that has been made already changes nothing.
+/// Returns the grants after applying `change`. Applying the same change again has no effect.
 pub(super) fn changed(before: &[Grant], change: &GrantChange) -> Result<Vec<Grant>, Failure> {
     let mut grants = before.to_vec();
     match change {

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 const IDENTITIES_MAX: usize = 2_000;
 const NAME_BYTES_MAX: usize = 40;
-/// The names that records give to callers without an identity. An identity with such a name could
-/// not be told from them.
+/// The names that records use for callers without an identity. They are reserved, because an
+/// identity with such a name would be indistinguishable from those callers.
 const RESERVED_NAMES: [&str; 2] = ["root", "stranger"];
 /// How long an identity is listed after it has expired, so that people can see why a login has
 /// stopped.
@@ -39,8 +39,8 @@ pub fn view(state: &State, identity: &Identity, now: Timestamp) -> IdentityView 
     IdentityView { identity: identity.clone(), credentials }
 }
 
-/// The writes that make an identity and its first credential. It takes the place of one of that
-/// name that has expired. An invitation ends with the login `maker`.
+/// Returns the writes that create an identity and its first credential, replacing any expired
+/// identity of the same name. An invitation is valid only as long as the login `maker`.
 pub fn create(
     state: &State,
     request: &CreateIdentity,
@@ -140,8 +140,8 @@ fn taken(holder: &Identity) -> Failure {
     Failure::new(ErrorCode::AlreadyExists, message)
 }
 
-/// The writes that give a person a new invitation, which ends with the login `maker`. An earlier
-/// one stops working.
+/// Returns the writes that give a person a new invitation, which is valid only as long as the login
+/// `maker`. Any earlier invitation stops working.
 pub fn invite_again(
     state: &State,
     name: &str,
@@ -183,7 +183,8 @@ pub const fn removal(id: IdentityId) -> StoreAction {
     StoreAction::Remove { key: ObjectKey::Identity(id), version: None }
 }
 
-/// Forgets what has expired. Logins don't wait for that: each lookup compares the time itself.
+/// Deletes expired records. Expiry does not depend on this cleanup: each lookup checks the expiry
+/// time itself.
 pub fn clean_up(state: &State, now: Timestamp) -> Pass {
     let mut pass = Pass::default();
     let is_over = |end: Option<Timestamp>| end.is_some_and(|end| end <= now);

@@ -10,7 +10,7 @@ type Required = BTreeMap<String, String>;
 const CLAIMS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 512;
 
-/// Claims that say nothing of who a token is for, or that people can set in their own profile.
+/// Claims that don't identify a token's subject, or that users can set in their own profile.
 const UNRELIABLE: &[&str] = &[
     "acr",
     "amr",
@@ -31,11 +31,12 @@ const UNRELIABLE: &[&str] = &[
 
 /// What the claims of one CI system mean.
 struct Vocabulary {
-    /// The numbers of a repository and of its owner. Their names can pass to somebody else.
+    /// The claims with the numeric ids of a repository and its owner. Unlike ids, their names can
+    /// be taken over by somebody else.
     ids: [&'static str; 2],
     /// The claim that says what started the job.
     trigger: &'static str,
-    /// The triggers that only those who may write to the repository can cause.
+    /// The triggers that require write access to the repository.
     trusted_triggers: &'static [&'static str],
     /// The claims that help an admin to write a rule.
     telling: &'static [&'static str],
@@ -63,7 +64,7 @@ const fn vocabulary(purpose: &Purpose) -> Option<&'static Vocabulary> {
     }
 }
 
-/// Refuses a rule that would let in more than its author can have meant.
+/// Rejects a rule that would admit more tokens than its author can have intended.
 pub(super) fn check(purpose: &Purpose, required: &Required) -> Result<(), Failure> {
     if required.len() > CLAIMS_MAX {
         return Err(Failure::invalid(format!("a user has at most {CLAIMS_MAX} claims")));
@@ -127,7 +128,7 @@ pub(super) fn matches(purpose: &Purpose, required: &Required, claims: &Claims) -
     !required.is_empty() && required.iter().all(has) && meets_implied(purpose, required, claims)
 }
 
-/// The conditions that a rule has without naming them.
+/// Whether the claims meet the rule's implicit conditions.
 fn meets_implied(purpose: &Purpose, required: &Required, claims: &Claims) -> bool {
     if required.contains_key("email") && claims.single("email_verified") != Some("true") {
         return false;
@@ -148,7 +149,7 @@ fn meets_implied(purpose: &Purpose, required: &Required, claims: &Claims) -> boo
     })
 }
 
-/// The claims by which an admin would let this token in.
+/// Returns the claims that an admin would use in a rule to admit this token.
 pub(super) fn telling<'a>(purpose: &Purpose, claims: &'a Claims) -> Vec<(&'static str, &'a str)> {
     let names: &[&'static str] = vocabulary(purpose).map_or(&[SUBJECT], |words| words.telling);
     names.iter().filter_map(|name| Some((*name, claims.single(name)?))).collect()

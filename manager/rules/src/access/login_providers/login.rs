@@ -16,17 +16,18 @@ use shoal_model::{Meta, Timestamp};
 use shoal_store::State;
 use std::time::Duration;
 
-/// The most spent tokens of one identity that are still valid. The limit is per identity, so that
-/// the jobs of one repository can't lock those of another out.
+/// Maximum number of used but unexpired tokens recorded per identity. The limit is per identity, so
+/// that the jobs of one repository can't lock out those of another.
 const SPENT_TOKENS_MAX: usize = 2_000;
-/// How many spent tokens one login forgets.
+/// Maximum number of expired token records that one login deletes.
 const FORGOTTEN_MAX: usize = 200;
-/// A spent token is remembered this long after its end, in case the next leader's clock is behind.
+/// A used token is remembered for this long after it expires, in case the next leader's clock is
+/// behind.
 const CLOCK_MARGIN: Duration = Duration::from_secs(600);
 const VALUE_CHARS_MAX: usize = 255;
 
-/// The writes of a login, and its outcome. There are none if an earlier attempt has made the
-/// session.
+/// Returns the writes for a login, and its outcome. There are no writes if an earlier attempt
+/// already created the session.
 pub fn log_in(
     state: &State,
     request: &LogInByProvider,
@@ -54,8 +55,8 @@ pub fn log_in(
     Ok((actions, ProviderLogin { name: identity.name.clone(), expires_at }))
 }
 
-/// The one identity whose rule the claims meet, with that rule. The rights of several identities
-/// are never added up, and none of them is chosen by chance.
+/// Returns the single identity whose rule the claims match, and that rule. The rights of several
+/// identities are never combined, and one of them is never picked arbitrarily.
 fn identity<'a>(
     state: &'a State,
     provider: &Provider,
@@ -69,7 +70,8 @@ fn identity<'a>(
             && claims::matches(&provider.spec.purpose, &rule.claims, claims)
     };
     let mut found: Vec<_> = users(state, provider.id).filter(fits).collect();
-    // The user for one subject goes before those for its groups.
+    // An identity whose rule matches the subject takes precedence over identities that match its
+    // groups.
     if found.iter().any(|(_, rule)| rule.claims.contains_key(SUBJECT)) {
         found.retain(|(_, rule)| rule.claims.contains_key(SUBJECT));
     }
@@ -117,8 +119,8 @@ fn for_shell(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// The writes that record a token as spent. The store takes only one entry that creates the record,
-/// so two managers can't both accept a token.
+/// Returns the writes that record a token as used. The store accepts only one entry that creates
+/// the record, so two managers can't both accept the same token.
 fn spend(
     state: &State,
     token: &VerifiedToken,

@@ -1,4 +1,4 @@
-//! The providers of OpenID Connect, and who their tokens log in as. See
+//! OpenID Connect providers, and the mapping from their tokens to identities. See
 //! docs/reference/single-sign-on.md.
 
 mod claims;

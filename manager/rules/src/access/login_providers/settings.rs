@@ -61,7 +61,7 @@ fn check_space(state: &State, spec: &ProviderSpec) -> Result<(), Failure> {
             "a cluster has at most {PROVIDERS_MAX} providers: remove one with `shoal access provider rm`"
         )));
     }
-    // The token of a job finds its provider by the issuer alone.
+    // For a CI job's token, the provider is looked up by issuer alone.
     let is_rival = |old: &ProviderSpec| old.issuer == spec.issuer && system(old).is_some();
     match state.providers().find(|old| system(spec).is_some() && is_rival(&old.spec)) {
         Some(old) => Err(Failure::precondition(format!(
@@ -130,8 +130,8 @@ pub fn removal(state: &State, id: ProviderId) -> Vec<StoreAction> {
     users(state, id).map(|(user, _)| lifecycle::removal(user.id)).chain([own]).collect()
 }
 
-/// Tells if a provider has the last admins. Nothing is refused, because a manager's socket needs no
-/// login.
+/// Returns a warning if the last remaining admins log in through this provider. The removal is
+/// still allowed, because a manager's socket needs no login.
 pub fn removal_warning(state: &State, id: ProviderId, now: Timestamp) -> Option<String> {
     let is_admin = |user: &Identity| is_current(user, now) && user.access().is_admin();
     let own = users(state, id).filter(|(user, _)| is_admin(user)).count();

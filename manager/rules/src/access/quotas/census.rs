@@ -1,7 +1,7 @@
-//! Adds up the footprints of one state.
+//! Computes the quota usage (footprint) of each stack in a given state.
 //!
-//! Only a request can be refused. So a service counts with the largest spec that the leader may
-//! give it without one: by autoscaling, by a release that still waits, or by a rollback.
+//! Quotas can only be enforced on requests. So a service is counted with the largest spec that the
+//! leader may give it without a request: through autoscaling, a pending release, or a rollback.
 
 use super::measure::{Footprint, Measure};
 use crate::task::expansion::{FileValues, task_count};
@@ -14,17 +14,17 @@ use shoal_model::{Secret, Service, ServiceMode, ServiceSpec};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an object takes in a manager's memory, beside its content.
+/// An object's memory overhead on a manager, in addition to its content.
 const OBJECT_BYTES: u64 = 2 << 10;
-/// What an entry of a list takes in a node's memory, beside its text.
+/// A list entry's memory overhead on a node, in addition to its text.
 const ENTRY_BYTES: u64 = 32;
-/// A global service counts as at most this many tasks, because admins decide on the nodes.
+/// A global service counts as at most this many tasks, because admins control the number of nodes.
 const GLOBAL_TASKS_MAX: u64 = 10;
 
 /// The footprints of stacks, by their names.
 pub(super) type Footprints<'a> = BTreeMap<&'a str, Footprint>;
 
-/// A state, together with what its deployments may still bring.
+/// A state, together with what its pending deployments may still add.
 pub(super) struct Census<'a> {
     state: &'a State,
     /// The specs that each service has or may get, by its stack and its name.
@@ -92,7 +92,7 @@ impl<'a> Census<'a> {
         all
     }
 
-    /// The footprints of the stacks that `counts` chooses.
+    /// Returns the footprints of the stacks for which `counts` returns true.
     pub(super) fn stacks(&self, counts: &dyn Fn(&str) -> bool) -> Footprints<'a> {
         let mut tally = Tally { counts, stacks: Footprints::new() };
         let volumes = self.state.volumes().map(|volume| volume.name.as_str()).collect();
@@ -129,7 +129,7 @@ impl<'a> Census<'a> {
     /// share their files, unless one of those is a template.
     fn file_bytes(&self, spec: &ServiceSpec, tasks: u64) -> u64 {
         let container = &spec.task.container;
-        // A spec that is only declared has no revisions yet.
+        // A spec that is declared but not yet deployed has no secret revisions.
         let content = |used: &SecretRef| {
             self.content(used.kind, &used.name, Some(used.revision).filter(|it| *it != 0))
         };
@@ -140,7 +140,8 @@ impl<'a> Census<'a> {
             let Some(SecretContent { data, is_templated }) = content(used) else { continue };
             bytes += data.len() as u64;
             if is_templated {
-                // Only its cost matters here, which a template that fails has too.
+                // Only the cost of rendering matters here, and a template that fails has a cost
+                // too.
                 drop(values.fill((used.kind, data), &spec.labels, longest, &mut bytes));
                 copies = tasks.max(1);
             }
@@ -148,7 +149,7 @@ impl<'a> Census<'a> {
         bytes * copies
     }
 
-    /// The parts of a service's network state whose size its author chooses.
+    /// Returns the size of the parts of a service's network state that its author controls.
     fn network_bytes_of(&self, spec: &ServiceSpec) -> u64 {
         let aliases = spec.task.networks.iter().flat_map(|network| &network.aliases);
         let aliases: u64 = aliases.map(|alias| alias.len() as u64 + ENTRY_BYTES).sum();
@@ -163,14 +164,15 @@ impl<'a> Census<'a> {
         let users = route.basic_auth.as_deref().map(|name| (SecretKind::Secret, name));
         let sizes = pages.chain(users).filter_map(|(kind, name)| {
             let data = self.content(kind, name, None)?.data;
-            // Users travel as text, in which each byte that is not UTF-8 becomes three.
+            // Basic auth user lists are sent as text, where each invalid UTF-8 byte expands to
+            // three bytes.
             let is_widened = kind == SecretKind::Secret && std::str::from_utf8(data).is_err();
             Some(data.len() as u64 * if is_widened { 3 } else { 1 })
         });
         size(codec::encode(route)) + sizes.sum::<u64>()
     }
 
-    /// What a secret or config has, or what it is about to get if that is larger.
+    /// Returns the content of a secret or config, or its pending content if that is larger.
     fn content(
         &self,
         kind: SecretKind,
@@ -186,7 +188,7 @@ impl<'a> Census<'a> {
     }
 }
 
-/// The footprints so far, of the stacks that count.
+/// The running totals for the stacks being counted.
 struct Tally<'a, 'f> {
     counts: &'f dyn Fn(&str) -> bool,
     stacks: Footprints<'a>,
@@ -204,8 +206,8 @@ impl<'a> Tally<'a, '_> {
         sum.add(Measure::StoredBytes, OBJECT_BYTES + bytes());
     }
 
-    /// Adds the stored objects to the footprints. No status counts, so a request that only stops or
-    /// removes something never adds anything.
+    /// Adds the stored objects to the footprints. Status is never counted, so a request that only
+    /// stops or removes something never increases a footprint.
     fn add_objects(&mut self, state: &'a State) {
         for stack in state.stacks() {
             self.add(Some(&stack.name), Some(Measure::Stacks), || 0);
@@ -258,7 +260,7 @@ fn counted_tasks(state: &State, spec: &ServiceSpec) -> u64 {
     if spec.mode == ServiceMode::Global { tasks.min(GLOBAL_TASKS_MAX) } else { tasks }
 }
 
-/// What the part of a deployment that is being prepared is about to become.
+/// Returns the measure that a staged deployment part will count towards once it is deployed.
 fn coming_kind(state: &State, part: &StackPart) -> Option<Measure> {
     state.version_of(part).filter(|version| version.state == DeploymentState::Preparing)?;
     match &part.item.content {
@@ -272,7 +274,8 @@ fn coming_kind(state: &State, part: &StackPart) -> Option<Measure> {
     }
 }
 
-/// A part remembers its first size, but gives up the data of its secret once that is written.
+/// A part records its original size, because it drops its secret's data once the secret has been
+/// written.
 fn part_bytes(part: &StackPart) -> u64 {
     let has_shrunk =
         matches!(part.item.content, Content::Secret(_)) && !part.item.has_secret_data();

@@ -2,7 +2,7 @@
 
 const MIB: u64 = 1 << 20;
 
-/// Something that the whole cluster has to carry for a stack.
+/// A cluster-wide resource that stacks consume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Measure {
     Stacks,
@@ -35,7 +35,7 @@ impl Measure {
         Self::NetworkBytes,
     ];
 
-    /// The most that one share has, and the words that follow such a number.
+    /// Returns the limit for one quota, and the unit text that follows the number in messages.
     pub(super) const fn share(self) -> (u64, &'static str) {
         match self {
             Self::Stacks => (200, "stacks"),

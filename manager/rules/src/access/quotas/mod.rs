@@ -1,10 +1,13 @@
 //! Quotas: limits on the totals of objects, because a limit for each object does not limit their
 //! sum. See docs/reference/quotas.md.
 //!
-//! * The network state of the cluster must stay small enough to be delivered, whoever changes it.
-//! * Each name or pattern of stacks in a deployer's grants has one **share** of each measure.
+//! * The cluster's network state must stay small enough to be delivered to the nodes. This applies
+//!   to admins too.
+//! * Each stack name or pattern in a deployer's grants has one quota (a **share**) for each
+//!   measure.
 //!
-//! Only growth is refused. What is over a bound keeps running, and can be changed and removed.
+//! Only growth is rejected. Anything already over a limit keeps running, and can be changed and
+//! removed.
 
 mod census;
 mod measure;
@@ -27,8 +30,8 @@ const NETWORK_BYTES_MAX: u64 = 24 << 20;
 /// Deployers can grow the cluster's network state only to this size, which leaves the rest of
 /// `NETWORK_BYTES_MAX` to admins.
 const TEAM_NETWORK_BYTES_MAX: u64 = 20 << 20;
-/// The shares of the pattern `*`. It also covers the stacks of colleagues, and one of those must
-/// not be able to use it up.
+/// The number of quotas that the pattern `*` gets. It also covers colleagues' stacks, and one of
+/// those must not be able to exhaust it.
 const SHARES_OF_ALL_STACKS: u64 = 4;
 
 /// Checks the writes of a request. `deployer` is `None` for an admin.
@@ -42,7 +45,7 @@ pub fn check_writes(
         return Ok(());
     }
     let mut after = state.clone();
-    // A rejected entry adds nothing, and its proposal reports why.
+    // An entry that the store rejects adds nothing, and proposing it will report the error.
     let command = Command { time: now, author: None, actions: actions.to_vec() };
     after.apply(state.version().0 + 1, &command);
     check(state, &after, deployer)
@@ -130,7 +133,7 @@ impl<'a> Share<'a> {
     }
 }
 
-/// Whether the action could add to a footprint. This check spares most requests the pass over all
+/// Whether the action could increase a footprint. This lets most requests skip the scan of all
 /// objects.
 fn may_add(action: &StoreAction, has_share: bool) -> bool {
     let (StoreAction::Create(object) | StoreAction::Update(object)) = action else { return false };

@@ -20,16 +20,17 @@ const REFUSAL_CHARS_MAX: usize = 1_000;
 
 const DENIED: &str = "permission denied: ";
 
-/// Shoal and Docker's tools act on labels with these beginnings, or a later version may.
+/// Reserved label prefixes. Shoal and Docker's tools act on such labels, or may do so in a later
+/// version.
 const RESERVED_LABELS: [&str; 2] = ["com.docker.", "shoal."];
 
 /// Why specs are checked.
 #[derive(Clone, Copy)]
 pub(super) enum Occasion<'a> {
-    /// A deployer asks for the specs, or the leader does in its place.
+    /// The specs are requested by a deployer, or by the leader on a deployer's behalf.
     Request(&'a Access),
-    /// The specs are stored already. Only what a container can do with them counts, and not what
-    /// they are called or have claimed.
+    /// The specs are already stored. Only the privileges that they give a container are checked,
+    /// not their names or the resources that they have claimed.
     Stored,
 }
 
@@ -48,20 +49,20 @@ pub(crate) struct Check<'a> {
     pub(super) is_preview: bool,
     /// An admin has built or looked up the images of the services.
     pub(super) takes_any_image: bool,
-    /// The place in the files and the object, with which each refusal begins.
+    /// The source location and the object, used as the prefix of each refusal.
     pub(super) place: String,
     pub(super) subject: String,
     pub(super) refusals: Vec<String>,
-    /// Whether one of the refusals names a command with which an admin can lift it.
+    /// Whether any refusal suggests a command with which an admin can allow the setting.
     has_remedy: bool,
     /// Specs that the stack had until now. Their routes and ports need no grant, unless another
     /// stack has them.
     pub(super) inherited: Vec<&'a ServiceSpec>,
-    /// Set for an automatic rollback: the refusals that the service's present spec gets too. They
-    /// do not block the rollback.
+    /// Set for an automatic rollback: the refusals that also apply to the service's current spec.
+    /// They do not block the rollback.
     pub(super) tolerated: Option<Vec<String>>,
     pub(super) neighbours: Neighbours<'a>,
-    /// Whether other stacks of the caller are locked, as far as that has mattered.
+    /// Caches whether the caller's other stacks are locked. Filled on demand.
     pub(super) locks: RefCell<BTreeMap<String, bool>>,
 }
 
@@ -97,8 +98,8 @@ impl<'a> Check<'a> {
         self.is_preview = true;
     }
 
-    /// Says that the routes and ports of these specs are the stack's, although no service has them
-    /// at the moment.
+    /// Treats the routes and ports of these specs as belonging to the stack, although no service
+    /// currently uses them.
     pub(crate) fn inherits(&mut self, specs: Vec<&'a ServiceSpec>) {
         self.inherited = specs;
     }
@@ -106,7 +107,7 @@ impl<'a> Check<'a> {
     /// Ends the check.
     ///
     /// # Errors
-    /// One line for each refusal.
+    /// Fails if there are any refusals, with one line for each.
     pub(crate) fn finish(self) -> Result<(), Failure> {
         if self.refusals.is_empty() {
             return Ok(());
@@ -115,7 +116,8 @@ impl<'a> Check<'a> {
         Err(Failure::new(ErrorCode::PermissionDenied, format!("{DENIED}{lines}")))
     }
 
-    /// A last line for a preview, because the commands in its refusals would not help the next one.
+    /// Returns a final hint for a preview, because the commands suggested in its refusals would
+    /// cover only this preview, not the next one.
     fn for_all_previews(&self) -> Option<String> {
         let Occasion::Request(access) = self.occasion else { return None };
         if !self.is_preview || !self.has_remedy {
@@ -147,14 +149,15 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Like [`Self::refuse`], for a problem that names the command with which an admin lifts it.
+    /// Like [`Self::refuse`], for a problem whose message includes the command with which an admin
+    /// can allow it.
     pub(super) fn refuse_with_remedy(&mut self, field: &str, problem: impl Display) {
         let before = self.refusals.len();
         self.refuse(field, problem);
         self.has_remedy |= self.refusals.len() > before;
     }
 
-    /// Takes back the refusals so far, and lets them pass from now on.
+    /// Clears the refusals collected so far, and ignores the same refusals from now on.
     pub(super) fn tolerate_refusals(&mut self) {
         self.tolerated = Some(std::mem::take(&mut self.refusals));
         self.has_remedy = false;
@@ -167,7 +170,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Refuses what the stack is not allowed, and names the command that allows it.
+    /// Refuses a setting unless the stack has an exception for it, and suggests the command that
+    /// adds one.
     pub(super) fn require_allowed(&mut self, entry: &Allowed, field: &str, problem: impl Display) {
         if !self.allowed.contains(&entry) {
             let stack = self.stack;
@@ -193,8 +197,8 @@ impl<'a> Check<'a> {
         matches!(self.occasion, Occasion::Stored)
     }
 
-    /// Whether a service gets back a spec that it had. What concerns no other stack is not looked
-    /// at then.
+    /// Whether a service is returning to an earlier spec. In that case, checks that affect no other
+    /// stack are skipped.
     pub(super) const fn is_rollback(&self) -> bool {
         self.tolerated.is_some()
     }
@@ -214,8 +218,8 @@ impl<'a> Check<'a> {
         is_named_after(name, self.stack) && !self.neighbours.is_of_longer_stack(name)
     }
 
-    /// Whether the name leads to an object of the stack, now or once that is created. `holder` has
-    /// the stack of the object that has the name now.
+    /// Whether the name refers to an object of this stack, either now or once it is created.
+    /// `holder` is the stack of the existing object with that name, if there is one.
     pub(super) fn is_own_object(&self, name: &str, holder: Option<Option<&str>>) -> bool {
         holder.map_or_else(|| self.is_own_name(name), |stack| self.is_own(stack))
     }
@@ -233,7 +237,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Checks that the labels ask for this stack.
+    /// Checks that the labels specify this stack.
     pub(super) fn stack_label(&mut self, labels: &Labels) {
         if !self.is_stored() && !self.is_rollback() && !labels.contains_key(STACK_LABEL) {
             let stack = self.stack;

@@ -84,8 +84,8 @@ const LOG_OPTIONS: [&str; 10] = [
 ];
 
 impl Check<'_> {
-    /// Checks a command of `svc run`. The rest comes from its service, which is within the list
-    /// unless the stack is locked.
+    /// Checks a `svc run` command. All other settings come from its service, which satisfies the
+    /// allowlist unless the stack is locked.
     pub(crate) fn one_off(&mut self, spec: &OneOffSpec) {
         // All of these act inside of the container.
         let OneOffSpec {
@@ -99,8 +99,8 @@ impl Check<'_> {
             terminal_size: _,
             volumes,
         } = spec;
-        // Every kind of access is allowed, because none makes a mount writable that the service
-        // only reads.
+        // Every access mode is allowed, because none of them makes a read-only mount of the service
+        // writable.
         let (VolumeAccess::Exclusive
         | VolumeAccess::Shared
         | VolumeAccess::ReadOnly
@@ -126,11 +126,12 @@ impl Check<'_> {
             privileged,
             devices,
             cloud_metadata,
-            // Other containers can look the host name up, so it is checked with the networks.
+            // Other containers can resolve the host name, so it is checked together with the
+            // networks.
             hostname: _,
             // Exposed ports open nothing, and an image can declare them too.
             exposed_ports: _,
-            // These act inside of the container, or take something from it.
+            // These settings only affect the inside of the container, or restrict it.
             command: _,
             args: _,
             env: _,
@@ -221,7 +222,7 @@ impl Check<'_> {
     }
 }
 
-/// A health check runs in the container, and its questions to name servers leave from there.
+/// A health check runs inside the container, and DNS queries are sent from inside it too.
 const fn inside_only(healthcheck: Option<&Healthcheck>, dns: &DnsConfig) {
     let DnsConfig { nameservers: _, search: _, options: _ } = dns;
     let (None

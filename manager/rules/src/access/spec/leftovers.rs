@@ -1,5 +1,5 @@
-//! What the rules for an admin's deployment need to know, so that nothing which a deployer has left
-//! in the stack gets the admin's rights.
+//! Helpers for checking an admin's deployment, so that nothing that a deployer left in the stack
+//! gains the admin's rights.
 
 use super::check::{Check, Occasion};
 use super::lock::unlocked;
@@ -15,14 +15,15 @@ pub(crate) fn is_locked(state: &State, stack: &str) -> bool {
     unlocked(state, stack).is_err()
 }
 
-/// Whether the stack has a deployer, or keeps a version of one.
+/// Whether the stack has a deployer, or keeps a version that a deployer created.
 pub(crate) fn has_deployers(state: &State, stack: &str) -> bool {
     let mut versions = state.stack_by_name(stack).into_iter().flat_map(|it| it.versions());
     versions.any(|version| deployer_of(version).is_some())
         || state.identities().any(|it| it.access().role_in(Some(stack)) == Some(Role::Deployer))
 }
 
-/// Why the deployer could not deploy `items` itself, apart from the images of their services.
+/// Returns the reasons why the deployer could not deploy `items` directly, ignoring the services'
+/// images.
 pub(crate) fn beyond_deployer(
     state: &State,
     stack: &str,
@@ -63,8 +64,9 @@ pub(crate) fn is_privileged(state: &State, stack: &str, spec: &ServiceSpec) -> b
     !check.refusals.is_empty()
 }
 
-/// A source hash is a deployer's claim that an image was built from certain sources. It counts only
-/// while that deployer could deploy any image anyway. Without it, an admin's client builds again.
+/// Drops source hashes that can't be trusted. A source hash is a deployer's claim that an image was
+/// built from certain sources. It is trusted only while that deployer could deploy any image
+/// anyway. Without it, an admin's client rebuilds the image.
 pub fn drop_void_stamps(state: &State, stack: &str, versions: &mut [StackVersion]) {
     let is_closed = LazyCell::new(|| is_locked(state, stack));
     let is_void =

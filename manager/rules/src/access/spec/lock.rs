@@ -1,9 +1,10 @@
 //! Locked stacks: if an admin has given a stack settings that deployers may not use, its deployers
 //! can't change it.
 //!
-//! They would get those rights by a command in its container, but also by a config that it reads, a
-//! volume that it shares, or a failure that rolls it back. So the whole stack is locked, for as
-//! long as such a spec runs or can be restored automatically.
+//! A deployer could gain those privileges by running a command in the privileged container, but
+//! also through a config that it reads, a volume that it shares, or a failure that rolls it back.
+//! So the whole stack is locked for as long as such a spec is running or can be restored
+//! automatically.
 
 use super::check::{Check, Occasion};
 use crate::Failure;
@@ -14,10 +15,10 @@ use shoal_model::{Service, Task};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// Checks that deployers may change and enter the stack.
+/// Checks that deployers may change the stack and access its containers.
 ///
 /// # Errors
-/// It is locked. The message has the first reason.
+/// The stack is locked. The message gives the first reason.
 pub(crate) fn unlocked(state: &State, stack: &str) -> Result<(), Failure> {
     let mut check = Check::on(Occasion::Stored, state, stack);
     add_stack(&mut check);
@@ -38,11 +39,11 @@ pub fn locked_stacks(state: &State, access: &Access) -> Vec<LockedStack> {
     names.into_iter().filter_map(locked).collect()
 }
 
-/// Checks that deployers may enter a task of the stack. Files can also be copied through the mounts
-/// of one that has ended.
+/// Checks that deployers may access a task's container. This also matters for an ended task, since
+/// files can still be copied through its mounts.
 ///
 /// # Errors
-/// The stack is locked, or the task is from a time when it was.
+/// The stack is locked, or the task was created while it was locked.
 pub(crate) fn enterable(state: &State, stack: &str, task: &Task) -> Result<(), Failure> {
     let mut check = Check::on(Occasion::Stored, state, stack);
     add_stack(&mut check);
@@ -50,7 +51,7 @@ pub(crate) fn enterable(state: &State, stack: &str, task: &Task) -> Result<(), F
     outcome(&check)
 }
 
-/// Whether the task is one of the stack, and has nothing that its deployers may not set.
+/// Whether the task belongs to the stack and uses only settings that its deployers may set.
 pub(crate) fn is_confined(state: &State, stack: &str, task: &Task) -> bool {
     let mut check = Check::on(Occasion::Stored, state, stack);
     add_task(&mut check, task);
@@ -58,7 +59,7 @@ pub(crate) fn is_confined(state: &State, stack: &str, task: &Task) -> bool {
 }
 
 impl Check<'_> {
-    /// Whether the objects of `stack` are not the caller's to change: it lacks the role there, or
+    /// Whether the caller may not change the objects in `stack`, because it lacks the role there or
     /// that stack is locked.
     pub(super) fn is_foreign(&self, stack: Option<&str>) -> bool {
         let deploys = |access: &Access| access.role_in(stack) >= Some(Role::Deployer);
@@ -81,7 +82,7 @@ fn add_stack(check: &mut Check<'_>) {
     if !deployed.current.state.is_running() {
         return;
     }
-    // The deployment may still release its specs, or take its services back.
+    // The deployment may still release its pending specs, or roll its services back.
     check.items(state.parts_of(deployed.current.deployment_id).map(|part| &part.item));
     for member in &deployed.deployment.members {
         let number = member.change.and_then(|change| change.returns_to);

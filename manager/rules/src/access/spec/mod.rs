@@ -1,21 +1,22 @@
-//! The list of what a deployer may set. See docs/reference/deployers.md.
+//! The allowlist of settings that a deployer may use. See docs/reference/deployers.md.
 //!
-//! Every spec is taken apart without `..`, and every enum is matched without `_`, so a new field or
-//! variant does not compile until it is classified here. A field that is bound to `_` is one that a
-//! deployer may set to anything, and the comment above it says why. Where a field is a text, the
-//! code lists what is allowed, and never what is refused.
+//! Every spec is destructured without `..`, and every enum is matched without `_`, so a new field
+//! or variant does not compile until it is classified here. A field bound to `_` may be set to
+//! anything, and the comment above it says why. For string fields, the code always uses an
+//! allowlist, never a denylist.
 //!
-//! A refusal reads the same for an object that does not exist and for one of another stack, unless
-//! the name is one that the stack itself could have.
+//! The refusal is the same for a nonexistent object as for an object in another stack, unless the
+//! name is one that this stack could use itself.
 //!
 //! * `check` has the [`Check`] that collects the refusals, and `neighbours` what it needs to know
 //!   of other stacks.
-//! * `service` and `container` go through a service, and `version` through all that a stack
+//! * `service` and `container` check a service, and `version` checks everything that a stack
 //!   declares.
-//! * `mounts`, `volumes`, `networks`, `secrets`, `routes` and `ports` say what is the stack's to
-//!   use.
-//! * `lock` finds the stacks to which an admin has given more than the list allows.
-//! * `leftovers` holds an admin's version against the list, where deployers have a part in it.
+//! * `mounts`, `volumes`, `networks`, `secrets`, `routes` and `ports` decide which of those
+//!   resources the stack may use.
+//! * `lock` finds the stacks to which an admin has given settings beyond the allowlist.
+//! * `leftovers` checks an admin's version against the allowlist, where deployers have contributed
+//!   to it.
 
 mod check;
 mod container;

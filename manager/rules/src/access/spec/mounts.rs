@@ -17,8 +17,8 @@ const PROPAGATIONS: [&str; 3] = ["", "private", "rprivate"];
 impl Check<'_> {
     /// Checks a mount of `service`.
     pub(super) fn mount(&mut self, mount: &Mount, service: &str) {
-        // The runtime keeps a target within the container, and a subpath within its volume, also
-        // against links.
+        // The runtime confines a target to the container and a subpath to its volume, even with
+        // symbolic links.
         let Mount { kind, target: _, read_only, options } = mount;
         let MountOptions { subpath, submounts, tmpfs_flags, create_source: _, consistency: _ } =
             options;

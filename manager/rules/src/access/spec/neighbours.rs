@@ -1,8 +1,7 @@
 //! What a check needs to know of other stacks.
 //!
-//! Each part is gathered when it is first needed, from the one state that the check has. So a large
-//! deployment walks the store once, and a change that has no volumes mostly does not walk it at
-//! all.
+//! Each piece of information is computed lazily, from the check's single state. So a large
+//! deployment scans the store once, and a change without volumes usually does not scan it at all.
 
 use shoal_model::volume::sharing;
 use shoal_model::{NetworkId, Service, TaskSpec, is_named_after};
@@ -11,7 +10,7 @@ use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// The surroundings of one stack.
+/// Information about the other stacks, as seen from one stack.
 pub(super) struct Neighbours<'a> {
     state: &'a State,
     stack: &'a str,
@@ -25,8 +24,8 @@ pub(super) struct Neighbours<'a> {
 #[derive(Default)]
 pub(super) struct Volumes<'a> {
     pub(super) own: BTreeSet<&'a str>,
-    /// Those that are named after the stack, but are another stack's on some node, or have a driver
-    /// or options there.
+    /// Volumes that are named after the stack, but that on some node belong to another stack or
+    /// have a driver or options.
     pub(super) closed: BTreeSet<&'a str>,
 }
 
@@ -52,7 +51,7 @@ impl<'a> Neighbours<'a> {
         }
     }
 
-    /// Whether `name` is one of those that a stack with a longer name gives its objects.
+    /// Whether `name` has the prefix of another stack whose name extends this stack's name.
     pub(super) fn is_of_longer_stack(&self, name: &str) -> bool {
         let mut starts = name.match_indices('_').map(|(end, _)| &name[..end]);
         starts
@@ -65,8 +64,8 @@ impl<'a> Neighbours<'a> {
         names.contains(name) || starts.iter().any(|start| name.starts_with(start))
     }
 
-    /// Whether some volume whose name begins with `start` is not the stack's to use. `start` is
-    /// named after the stack.
+    /// Whether any volume whose name begins with `start` is off limits to the stack. `start` has
+    /// the stack's prefix.
     pub(super) fn has_foreign_volume_from(&self, start: &str) -> bool {
         let Mounts { names, starts } = self.mounts();
         let mut closed = self.longer_stacks().iter().chain(&self.volumes().closed);
@@ -76,8 +75,8 @@ impl<'a> Neighbours<'a> {
             || names.iter().chain(starts).any(|name| name.starts_with(start))
     }
 
-    /// The names in lower case that the foreign services in a network answer to. `is_foreign` must
-    /// be the same in each call.
+    /// Returns the lowercase DNS names of the foreign services in a network. `is_foreign` must be
+    /// the same in each call.
     pub(super) fn names_in(
         &self,
         network: NetworkId,
@@ -114,7 +113,8 @@ impl<'a> Neighbours<'a> {
         })
     }
 
-    /// The stacks whose names could be those of this stack's objects, as `shop_eu` is for `shop`.
+    /// Returns the stacks whose names look like object names of this stack, as `shop_eu` does for
+    /// `shop`.
     fn longer_stacks(&self) -> &BTreeSet<&'a str> {
         self.longer_stacks.get_or_init(|| {
             let state = self.state;
@@ -164,7 +164,8 @@ pub(super) fn attachments(task: &TaskSpec) -> impl Iterator<Item = (NetworkId, &
     overlays.chain(task.local_networks.iter().map(|network| (network.network_id, &network.aliases)))
 }
 
-/// A name with the one placeholder filled in that has the same value for all tasks of a service.
+/// Fills in the service name placeholder, the only one that has the same value for all tasks of a
+/// service.
 pub(super) fn with_service_name(name: &str, service: &str) -> String {
     name.replace("{{.Service.Name}}", service).replace("{{ .Service.Name }}", service)
 }

@@ -1,4 +1,4 @@
-//! Networks, and the names that a service answers to in them.
+//! Checks networks, and a service's DNS names in them.
 
 use super::check::Check;
 use super::neighbours::{attachments, with_service_name};
@@ -17,8 +17,9 @@ const FIELD: &str = "Networks";
 /// The options that an overlay acts on.
 const OPTIONS: [&str; 3] = ["com.docker.network.driver.mtu", "encrypted", "mtu"];
 
-/// The maximum number of overlays that a deployer can fill the default pool with. Each gets the
-/// lowest free subnet, so without a bound it could reach any subnet of the pool.
+/// Maximum number of overlay networks in the default pool up to which a deployer can create more.
+/// Each gets the lowest free subnet, so without a limit a deployer could obtain any subnet in the
+/// pool.
 pub(super) const DEFAULT_POOL_NETWORKS_MAX: usize = 250;
 
 impl Check<'_> {
@@ -75,8 +76,9 @@ impl Check<'_> {
         self.admins_only(has_options, FIELD, "set options of a task's interface");
     }
 
-    /// A name must not draw the traffic that is meant for another stack, or for the internet. An
-    /// admin can let others into any network later, so that holds in the stack's own networks too.
+    /// A DNS name must not capture traffic meant for another stack or for the internet. This also
+    /// applies in the stack's own networks, since an admin can add other stacks to any network
+    /// later.
     pub(super) fn names_in_networks(&mut self, spec: &ServiceSpec) {
         if self.caller().is_none() {
             return;
@@ -142,7 +144,7 @@ impl Check<'_> {
         self.refuse(field, problem);
     }
 
-    /// The names in lower case that are answered in a network by services which the caller can't
+    /// Returns the lowercase DNS names, in one network, of the services that the caller can't
     /// deploy.
     fn foreign_names(&self, id: NetworkId) -> Rc<BTreeSet<String>> {
         self.neighbours.names_in(id, |service| self.is_foreign(service.stack()))
@@ -156,7 +158,7 @@ impl Check<'_> {
     }
 
     fn network_settings(&mut self, spec: &NetworkSpec) {
-        // Only admins make the standalone containers that `attachable` lets in.
+        // `attachable` only admits standalone containers, which only admins can create.
         let NetworkSpec {
             name,
             labels,
@@ -180,9 +182,9 @@ impl Check<'_> {
         self.network_options(options, has.map(|has| &has.options));
     }
 
-    /// A subnet hides the machines that have its addresses from the whole cluster, and its tasks
-    /// pass for them. That holds within the pools too, so a deployer can only repeat what the
-    /// network has.
+    /// A subnet shadows any machines with the same addresses for the whole cluster, and its tasks
+    /// can impersonate them. That is true within the address pools too, so a deployer may only
+    /// specify the subnets that the network already has.
     fn addresses(&mut self, name: &str, ipam: &[IpamConfig]) {
         let stored = self.state.network_by_name(name).filter(|_| self.may_use_network(name));
         let is_kept = |config: &IpamConfig| {
@@ -256,8 +258,8 @@ impl Check<'_> {
         }
     }
 
-    /// A network of the nodes can lead into their LAN, so it needs an exception even if an admin
-    /// made it for the stack.
+    /// A node-local network can give access to the nodes' LAN, so it needs an exception even if an
+    /// admin created it for the stack.
     fn may_use_network(&self, name: &str) -> bool {
         let stored = self.state.network_by_name(name);
         let is_overlay = stored.is_none_or(|stored| stored.spec.local.is_none());

@@ -17,7 +17,7 @@ impl Check<'_> {
             sticky_s: _,
         } = endpoint;
         let Some(access) = self.caller() else { return };
-        // Each port that was chosen for the service stands for one in the spec.
+        // Each automatically assigned port of the service corresponds to one port in the spec.
         let mut chosen: Vec<_> = self
             .own_service(service)
             .into_iter()

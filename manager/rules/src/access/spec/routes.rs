@@ -1,4 +1,5 @@
-//! Routes: only for the host names of a grant, and with nothing of another stack behind them.
+//! Checks routes: they may use only granted host names, and must not lead to anything in another
+//! stack.
 
 use super::check::Check;
 use shoal_model::access::allowance::Allowed;
@@ -20,7 +21,7 @@ const FIELD: &str = "Shoal.Routes";
 
 impl Check<'_> {
     pub(super) fn route(&mut self, route: &RouteSpec) {
-        // The port is one of the service's own tasks.
+        // Any port is allowed, since it is a port on the service's own tasks.
         let RouteSpec { key, options, basic_auth, port: _ } = route;
         if self.is_stored() {
             return;
@@ -87,8 +88,8 @@ impl Check<'_> {
         let mut inherited = self.inherited.iter().flat_map(|spec| &spec.routes);
         let is_inherited = inherited.any(|route| route.key == *key);
         let granted = if is_inherited { Ok(()) } else { access.require_host(self.stack, host) };
-        // A longer path takes requests from a shorter one, and all paths of a host share its
-        // cookies.
+        // A route with a longer path takes requests away from one with a shorter path, and all
+        // paths on a host share its cookies.
         let is_granted = granted.is_ok();
         let is_used = is_granted
             && self.state.routes_of_host(host).any(|other| self.is_foreign(other.service.stack()));
@@ -100,8 +101,8 @@ impl Check<'_> {
         }
     }
 
-    /// A wildcard gets those requests for the names one label below it that the names' own routes
-    /// leave.
+    /// A wildcard route receives requests for the host names one label below it, unless those
+    /// names' own routes match them.
     fn claim_beside_wildcards(&mut self, key: &RouteKey, access: &Access) {
         let (state, host) = (self.state, &key.host);
         let is_foreign = |route: &Route<'_>| self.is_foreign(route.service.stack());
@@ -123,7 +124,8 @@ impl Check<'_> {
         else {
             return;
         };
-        // An admin who has written this very name into a grant has given it away.
+        // If an admin has granted exactly this host name, the deployer may use it even under
+        // another stack's wildcard.
         let is_given = access.grants().iter().any(|grant| {
             grant.role == Role::Deployer
                 && grant.covers(self.stack)
@@ -140,12 +142,12 @@ impl Check<'_> {
         }
     }
 
-    /// Checks which service `forward-auth` names, because the proxy reaches that service from
-    /// outside of its networks, and shows its refusals to the client.
+    /// Checks the target service of `forward-auth`, because the proxy reaches that service from
+    /// outside its networks, and passes its rejection responses on to the client.
     fn forward_auth(&mut self, auth: &ForwardAuth) {
         let ForwardAuth { service, port: _, path: _, copy_headers: _ } = auth;
-        // The proxies look for the name within the stack first, and then in the whole cluster. So a
-        // short name can lead to a service of no stack at any later time.
+        // The proxies resolve the name within the stack first, and then in the whole cluster. So a
+        // short name could later resolve to a service that belongs to no stack.
         let stack = self.stack;
         let is_ours = |name: &str| {
             self.state.service_by_name(name).is_none_or(|found| self.is_own(found.stack()))
@@ -161,8 +163,8 @@ impl Check<'_> {
     }
 }
 
-/// The spec's labels for Traefik. Each is a flag that is set for a label of the containers, the
-/// name, and the value.
+/// Returns the spec's Traefik labels as tuples: whether it is a container label, the name, and the
+/// value.
 fn labels_for_traefik(spec: &ServiceSpec) -> Vec<(bool, &str, &str)> {
     let of_service = spec.labels.iter().map(|label| (false, label));
     let all = of_service.chain(spec.task.container.labels.iter().map(|label| (true, label)));

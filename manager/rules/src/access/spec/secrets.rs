@@ -26,8 +26,8 @@ impl Check<'_> {
         self.labels("Labels", labels, own.map(|own| &own.spec.labels), &[]);
         let what = "change it, because the cluster itself uses it";
         self.admins_only(self.serves_cluster(*kind, name), "Name", what);
-        // Another stack's service that uses the secret or config may have more rights, and do what
-        // its config says. So only an admin can change it then.
+        // A service in another stack that uses the secret or config may have more privileges, and
+        // its config controls what it does. So only an admin can change such a secret or config.
         let is_lent = own.is_some_and(|own| {
             self.state.secret_users(own.id).any(|user| self.is_foreign(user.stack()))
         });
@@ -58,7 +58,7 @@ impl Check<'_> {
     }
 
     pub(super) fn secret_ref(&mut self, used: &SecretRef) {
-        // The rest says where the container finds it.
+        // The remaining fields only say where the file appears in the container.
         let SecretRef {
             kind,
             id,
@@ -99,8 +99,8 @@ impl Check<'_> {
             || self.allowed.contains(&&entry(kind, name))
     }
 
-    /// Whether an admin has chosen the secret for the backups of the stack. A preview may declare
-    /// that of any stack, because it is made from the same file and makes no backups.
+    /// Whether an admin has chosen this secret for the stack's backups. A preview may declare any
+    /// stack's backup secret, because it is deployed from the same file and makes no backups.
     fn opens_own_backups(&self, spec: &SecretSpec) -> bool {
         let own = self.state.volumes().filter(|volume| self.is_own(volume.stack()));
         let mut policies = own.filter_map(|volume| volume.policy.backup.as_ref());
@@ -110,20 +110,20 @@ impl Check<'_> {
                 || (self.is_preview && self.is_lent(&spec.name)))
     }
 
-    /// Whether some stack may name the secret for its backups without reading it.
+    /// Whether any stack may use the secret for its backups without being able to read it.
     fn is_lent(&self, name: &str) -> bool {
         let mut entries = self.state.allowances().flat_map(|allowance| &allowance.allowed);
         entries.any(|entry| lends(entry, name))
     }
 
-    /// Whether the secret had the keys of a repository when an admin granted them. Later secrets
-    /// are not compared, or a deployer could test its guesses of a password.
+    /// Whether the secret already contained a repository's keys when an admin granted those keys.
+    /// Newer secrets are not compared, because a deployer could use that to test password guesses.
     fn is_copy_of_lent(&self, secret: &Secret) -> bool {
         let later = self.state.allowances().filter(|it| it.meta.version > secret.meta.version);
         later.flat_map(|it| &it.allowed).any(|entry| has_lent_keys(self.state, entry, secret))
     }
 
-    /// An id must not lead to another secret than the name beside it.
+    /// Checks that the id and the name refer to the same secret.
     fn secret_id(&mut self, field: &str, id: SecretId, kind: SecretKind, name: &str) {
         let found = self.state.secret(id);
         if found.is_some_and(|found| found.spec.kind != kind || found.spec.name != name) {
@@ -131,8 +131,8 @@ impl Check<'_> {
         }
     }
 
-    /// Whether the cluster's own settings name the secret or config, or it is the certificate of
-    /// some site.
+    /// Whether the secret or config is used by the cluster's own settings, or is a site's
+    /// certificate.
     fn serves_cluster(&self, kind: SecretKind, name: &str) -> bool {
         let state = self.state;
         let cluster = state.cluster();

@@ -9,7 +9,7 @@ use shoal_model::spec::probe::{self, Probe};
 use shoal_model::spec::{Job, OnPartition, Placement, RestartPolicy, UpdateConfig};
 use shoal_model::{ServiceMode, ServiceSpec, TaskSpec};
 
-/// The label in which a stack notes the image as its file names it.
+/// The label in which a stack records the image reference as written in its file.
 const IMAGE_LABEL: &str = "com.docker.stack.image";
 
 /// The longest stop grace period that a deployer may set. A drain and a removal wait for a task to
@@ -17,7 +17,8 @@ const IMAGE_LABEL: &str = "com.docker.stack.image";
 const STOP_GRACE_NS_MAX: u64 = 3_600 * 1_000_000_000;
 
 impl<'a> Check<'a> {
-    /// Checks what a service gains if the leader takes it back from `present` to `earlier`.
+    /// Checks the settings that a service would gain if the leader rolled it back from `present` to
+    /// `earlier`.
     pub(crate) fn rollback(&mut self, present: &ServiceSpec, earlier: &'a ServiceSpec) {
         self.inherits(vec![earlier]);
         self.tolerated = Some(Vec::new());
@@ -26,7 +27,7 @@ impl<'a> Check<'a> {
         self.service(earlier);
     }
 
-    /// Checks the spec that a service gets, also by a rollback.
+    /// Checks a service's new spec, including one restored by a rollback.
     pub(crate) fn service(&mut self, spec: &ServiceSpec) {
         let ServiceSpec {
             name,
@@ -36,7 +37,7 @@ impl<'a> Check<'a> {
             routes,
             volumes,
             affinities,
-            // `together` binds only services of the same stack.
+            // `together` only co-locates services of the same stack.
             together: _,
             // These concern the registry of the image, and are checked with it.
             registry_auth: _,
@@ -64,8 +65,8 @@ impl<'a> Check<'a> {
         } = spec;
         own_tasks_only(autoscale.as_ref(), [update, rollback]);
         self.begin("service", name);
-        // Each change of a stack checks all of its stored services, so those look up nothing that
-        // can't lock it.
+        // Every change to a stack checks all its stored services. For stored services, skip the
+        // lookups that can't lock the stack.
         if !self.is_stored() {
             self.name(name, self.state.service_by_name(name).map(|stored| stored.stack()));
             self.stack_label(labels);
@@ -95,9 +96,10 @@ impl<'a> Check<'a> {
             node_network: _,
             network_options: _,
             local_networks: _,
-            // A rule only chooses among the nodes, for a bind that needs its own exception.
+            // A bind rule only affects which nodes are chosen. The bind mount itself needs its own
+            // exception.
             binds: _,
-            // A deployer may use every node, and all that it has.
+            // A deployer may use every node and all of its resources.
             resources:
                 ResourceRequirements {
                     limits: _,
@@ -133,8 +135,9 @@ impl<'a> Check<'a> {
         self.admins_only(period(spec) > had, "StopGracePeriod", what);
     }
 
-    /// Refuses a volume name that differs for each task. It makes a volume at each replacement of a
-    /// task, where no share can refuse it. A service may keep such a name if it has it already.
+    /// Refuses a volume name that differs for each task. Such a name creates a new volume whenever
+    /// a task is replaced, which no quota can prevent. A service that already has such a name may
+    /// keep it.
     fn volumes_per_task(&mut self, spec: &ServiceSpec) {
         if self.is_stored() || self.is_rollback() {
             return;
@@ -150,8 +153,8 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Checks which service an affinity names, because `Apart` binds that service too, and `Near`
-    /// tells where it runs.
+    /// Checks the target service of an affinity, because `Apart` constrains that service too, and
+    /// `Near` reveals where it runs.
     fn affinity(&mut self, affinity: &Affinity) {
         let Affinity {
             service,

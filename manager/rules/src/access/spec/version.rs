@@ -22,7 +22,8 @@ impl Check<'_> {
                         dependencies.first();
                     self.service(spec);
                 }
-                // The leader only keeps these texts. A disabled service is one that is not pruned.
+                // The leader only stores these texts. Listing a service as disabled only stops it
+                // from being pruned.
                 Content::File(_)
                 | Content::Template(_)
                 | Content::Fillings(_)

@@ -1,7 +1,7 @@
 //! Volumes and their backups.
 //!
-//! A mount takes whichever volume has its name on the node, also one that the cluster does not
-//! know. So here the name always counts, and not only the stack of the volumes that exist.
+//! Checks volumes. A mount uses whichever volume has that name on the node, even one unknown to the
+//! cluster. So the name is always checked, not just which stack the existing volumes belong to.
 
 use super::check::Check;
 use super::neighbours::with_service_name;
@@ -80,7 +80,8 @@ impl Check<'_> {
         }
     }
 
-    /// Whether every volume that the name can stand for is a plain one of the stack.
+    /// Whether every volume that the name can expand to belongs to the stack and has no driver or
+    /// options.
     fn is_own_volume(&self, name: &str) -> bool {
         let neighbours = &self.neighbours;
         if let Some((start, _)) = name.split_once("{{") {
@@ -123,7 +124,8 @@ impl Check<'_> {
             before,
             after,
             verify,
-            // These concern only the volume's own backups, and those that exist keep their time.
+            // These settings affect only the volume's own backups, and existing backups keep their
+            // retention time.
             keep:
                 Retention { last: _, hourly: _, daily: _, weekly: _, monthly: _, yearly: _, all_for: _ },
             schedule: _,
@@ -153,11 +155,12 @@ impl Check<'_> {
         if let Err(why) = RepositoryLocation::parse(location) {
             return self.refuse("Backup.To", why);
         }
-        // Keys that the stack has for this location may open it for another volume too.
+        // The stack's keys for this location may also give access to it for another volume.
         let can_read = self.may_use_secret(SecretKind::Secret, secret)
             || crate::access::backup_keys::repositories(self.state, self.stack)
                 .contains(&repository);
-        // With a password of its own, a deployer could create the repository that an admin grants.
+        // With a self-chosen password, a deployer could create the very repository that an admin
+        // grants.
         let is_allowed = self.allowed.iter().any(|entry| {
             matches!(entry, Allowed::Backup { location: allowed, secret: lent }
                 if allowed == location && lent.as_ref().map_or(can_read, |lent| lent == secret))

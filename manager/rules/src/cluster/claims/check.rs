@@ -11,18 +11,18 @@ use shoal_model::{NodeId, TaskId, TaskStatus, Timestamp};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Tags or dropped nodes of one request about images that are looked at.
+/// Maximum number of tags or dropped nodes that are processed in one request about images.
 const ENTRIES_MAX: usize = 1_024;
 
 /// Bytes of a container's or a network's name in a request for addresses.
 const NAME_BYTES_MAX: usize = 255;
 
-/// Bytes that the attachments of one node may take in the store, where each also counts
+/// Maximum bytes that one node's attachments may use in the store. Each attachment is also charged
 /// [`ATTACHMENT_BYTES_MIN`].
 pub(super) const ATTACHMENTS_BYTES_MAX: usize = 4 << 20;
 const ATTACHMENT_BYTES_MIN: usize = 512;
 
-/// A message that has passed its rules. Only [`Reporter::check`] makes one.
+/// A message that has passed validation. Only [`Reporter::check`] can create one.
 #[derive(Debug)]
 pub struct Checked<T>(T);
 
@@ -51,7 +51,7 @@ pub struct Reporter<'a> {
 
 /// A message from a node.
 pub trait Claim: Sized {
-    /// The message without its bad parts, or the reason to refuse all of it.
+    /// Returns the message without its invalid parts, or the reason to reject it entirely.
     fn bounded(self, reporter: Reporter<'_>) -> Result<Self, RpcError>;
 }
 
@@ -64,7 +64,7 @@ impl Reporter<'_> {
         claim.bounded(self).map(Checked)
     }
 
-    /// The statuses of the node's own tasks. Of several for one task, the last one counts.
+    /// Keeps only the statuses of the node's own tasks. If a task has several, the last one wins.
     fn statuses(self, all: Vec<(TaskId, TaskStatus)>) -> Vec<(TaskId, TaskStatus)> {
         let own = all.into_iter().filter_map(|(id, reported)| {
             let task = self.state.task(id).filter(|task| task.node_id == Some(self.node_id))?;
@@ -73,7 +73,7 @@ impl Reporter<'_> {
         own.collect::<BTreeMap<_, _>>().into_iter().collect()
     }
 
-    /// The volumes that the store knows on this node, each once.
+    /// Keeps only the volumes that the store records for this node, without duplicates.
     fn volumes(self, NodeVolumes { present, removed }: NodeVolumes) -> NodeVolumes {
         let known = |names: Vec<String>| {
             let is_known = |name: &String| self.state.volume_by_name(self.node_id, name).is_some();
@@ -101,7 +101,8 @@ impl Claim for NodeMessage {
             Self::Statuses { batch: _, statuses: _ } => {
                 return Err(invalid("too many statuses in one message"));
             }
-            // A sequence is only echoed, and the dispatcher grants a hold for a minute at most.
+            // These need no validation: a sequence number is only echoed back, and the dispatcher
+            // caps a `Hold` at one minute.
             Self::Heartbeat { sequence: _ }
             | Self::Hold { duration_ms: _ }
             | Self::Present(_)
@@ -119,8 +120,8 @@ impl Claim for Vec<HeldImage> {
 }
 
 impl Claim for ImageRequest {
-    /// Digests and image names are checked as they are decoded. Only those in a list of images are
-    /// kept.
+    /// Digests and image names are validated when they are decoded. Only those in an image list are
+    /// stored.
     fn bounded(self, reporter: Reporter<'_>) -> Result<Self, RpcError> {
         Ok(match self {
             Self::Announce(list) => Self::Announce(list.bounded(reporter)?),
@@ -145,7 +146,7 @@ impl Claim for ImageRequest {
 }
 
 impl Claim for AttachContainer {
-    /// The control API goes on to check the networks and aliases as it does those of a service.
+    /// The control API later validates the networks and aliases, as it does for a service.
     fn bounded(self, Reporter { state, node_id, now: _ }: Reporter<'_>) -> Result<Self, RpcError> {
         let Self { container_id, name, attachments } = &self;
         let is_name = |name: &str| is_printable(name, NAME_BYTES_MAX);

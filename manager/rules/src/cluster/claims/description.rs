@@ -19,7 +19,7 @@ pub(super) const NODE_HOSTNAME_BYTES_MAX: usize = 253;
 /// Bytes of an operating system, an architecture, a version or the name of a generic resource.
 const WORD_BYTES_MAX: usize = 256;
 
-/// Bytes of all engine labels, where each also counts [`LABEL_BYTES_MIN`].
+/// Maximum total bytes of engine labels. Each label is also charged [`LABEL_BYTES_MIN`].
 const ENGINE_LABELS_BYTES_MAX: usize = 64 << 10;
 const LABEL_BYTES_MIN: usize = 64;
 
@@ -38,11 +38,11 @@ const PROJECT_BYTES_MAX: usize = 63;
 /// Bytes of a root certificate.
 const ROOT_BYTES_MAX: usize = 32 << 10;
 
-/// The most of any resource: a million CPUs, or 1 PiB. The sum over thousands of nodes still fits
-/// 64 bits.
+/// The maximum amount of any resource: a million CPUs, or 1 PiB. The sum over thousands of nodes
+/// still fits in 64 bits.
 const AMOUNT_MAX: i64 = 1 << 50;
 
-/// The description without its bad parts, which its `corrections` name.
+/// Returns the description without its invalid parts, which are listed in its `corrections`.
 #[expect(clippy::too_many_lines, reason = "it names each field, so that a new one needs a bound")]
 pub(super) fn bounded(reported: NodeDescription, state: &State) -> NodeDescription {
     let NodeDescription {
@@ -158,8 +158,8 @@ impl Corrections {
     }
 }
 
-/// Only ASCII is kept, because a letter of another script can look like a Latin one, or equal it in
-/// lower case.
+/// Keeps only ASCII, because a letter from another script can look like a Latin letter, or become
+/// one when lowercased.
 fn plain_hostname(name: &str) -> String {
     let plain = |it: char| if it.is_ascii_graphic() || it == ' ' { it } else { '-' };
     let name: String = name.chars().take(NODE_HOSTNAME_BYTES_MAX).map(plain).collect();
@@ -173,8 +173,8 @@ fn amounts(Resources { nano_cpus, memory_bytes }: Resources) -> Resources {
     }
 }
 
-/// A label that does not fit is skipped, so that it does not take the others with it: constraints
-/// depend on them.
+/// Limits the size of the labels. A label that does not fit is skipped and the others are kept,
+/// because constraints depend on them.
 fn labels(all: &Labels) -> Labels {
     let mut capacity = ENGINE_LABELS_BYTES_MAX;
     let fits = |(key, value): &(&String, &String)| {
@@ -209,8 +209,8 @@ fn generic(all: &GenericResources) -> GenericResources {
     kept
 }
 
-/// What a node says about btrfs and programs only decides whether it is offered data, and
-/// constraints still limit that.
+/// A node's report about btrfs and installed programs only decides whether it is offered data, and
+/// placement constraints still apply to that.
 fn volume_support(VolumeSupport { btrfs, plugins, programs }: &VolumeSupport) -> VolumeSupport {
     let is_plain =
         |VolumePlugin { name, is_global: _ }: &&VolumePlugin| is_printable(name, WORD_BYTES_MAX);
@@ -218,31 +218,33 @@ fn volume_support(VolumeSupport { btrfs, plugins, programs }: &VolumeSupport) ->
     VolumeSupport { btrfs: *btrfs, plugins, programs: *programs }
 }
 
-/// Roots that are too large become empty ones, which are as outdated as any other wrong root.
+/// Replaces oversized root certificates with empty ones, which count as outdated like any other
+/// wrong root.
 fn roots(trust: &Trust) -> Trust {
     let Trust { root_der, other_root_der } = trust;
     let fits = other_root_der.iter().chain([root_der]).all(|der| der.len() <= ROOT_BYTES_MAX);
     if fits { trust.clone() } else { Trust::default() }
 }
 
-/// Drops a next WireGuard key that equals the present one. Whether a key belongs to another node is
-/// checked when the description is written, and the network feed decides where the port counts.
+/// Drops the next WireGuard key if it equals the current one. Whether a key belongs to another node
+/// is checked when the description is stored, and the network feed decides where the reported port
+/// is used.
 fn keys(reported: WireGuardDescription) -> WireGuardDescription {
     let WireGuardDescription { public_key, next_key, port, backend } = reported;
     let next_key = next_key.filter(|key| *key != public_key);
     WireGuardDescription { public_key, next_key, port, backend }
 }
 
-/// VPN clients split the default route into parts such as 0.0.0.0/1 and 128.0.0.0/1. Those are no
-/// networks of the machine, and nothing to warn about.
+/// Removes ranges such as 0.0.0.0/1 and 128.0.0.0/1, into which VPN clients split the default
+/// route. They are not networks of the machine, and need no warning.
 fn without_halves(mut networks: Vec<IpNet>) -> Vec<IpNet> {
     networks.retain(|net| net.prefix_len() >= 8);
     networks
 }
 
-/// Whether a machine can have the address outside of the mesh. A link-local IPv6 address means
-/// another machine on each link, and an IPv4 address in IPv6's form would escape every comparison
-/// with its plain form.
+/// Whether the address is valid for a machine outside the mesh. A link-local IPv6 address is not,
+/// because it refers to a different machine on each link. Nor is an IPv4-mapped IPv6 address,
+/// because it would never compare equal to its IPv4 form.
 fn is_of_machine(state: &State, ip: IpAddr) -> bool {
     let is_ambiguous =
         matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local() || ip.to_ipv4_mapped().is_some());

@@ -10,7 +10,8 @@ use shoal_model::spec::Platform;
 /// fit.
 const LIST_BYTES_MAX: usize = 8 << 20;
 
-/// What a digest takes in the leader's index, and what a name takes beside its text.
+/// The memory that a digest uses in the leader's index, which is also a name's overhead in addition
+/// to its text.
 const DIGEST_BYTES: usize = 512;
 const NAME_BYTES_MIN: usize = 256;
 
@@ -23,7 +24,7 @@ pub(super) fn bounded(list: Vec<HeldImage>) -> Vec<HeldImage> {
     let fits = |held: &HeldImage| {
         let names = held.names.iter().map(|(name, _)| name.registry().len() + name.path().len());
         let names_bytes = names.map(|text| NAME_BYTES_MIN + text).sum::<usize>();
-        // The leader lists each platform as an image of its own.
+        // The leader lists each platform as a separate image.
         let entries = 1 + held.index.as_ref().map_or(0, |index| index.manifests.len());
         bytes += entries * (names_bytes + held.digests().count() * DIGEST_BYTES);
         bytes <= LIST_BYTES_MAX
@@ -48,8 +49,8 @@ fn holding(reported: HeldImage) -> HeldImage {
         names: exact(names, NAMES_PER_IMAGE_MAX),
         home_made,
         borrowed,
-        // The values of these times need no bound: they are only compared, and a plain worker's
-        // time never decides.
+        // These timestamps need no validation: they are only compared, and a plain worker's
+        // timestamp is never decisive.
         named_at: exact(named_at, NAMES_PER_IMAGE_MAX),
         essence,
     }
@@ -70,7 +71,7 @@ fn size(bytes: u64) -> u64 {
     bytes.min(u64::MAX >> 1)
 }
 
-/// Cuts a list, and gives back the memory of the rest.
+/// Truncates a list, and frees its spare capacity.
 fn exact<T>(mut list: Vec<T>, len_max: usize) -> Vec<T> {
     list.truncate(len_max);
     list.shrink_to_fit();

@@ -1,21 +1,21 @@
 //! Reports from nodes are untrusted claims. This module validates and truncates them before they
 //! are stored, forwarded or shown.
 //!
-//! Each message is taken apart field by field, without `..`, so a new field does not compile until
-//! it has a rule here. A bad part is clipped or left out and the rest is kept, because an honest
-//! node with an unusual report must not lose its session or its tasks. See
+//! Each message is destructured field by field, without `..`, so a new field does not compile until
+//! it has a rule here. An invalid part is truncated or dropped and the rest is kept, because an
+//! honest node with an unusual report must not lose its session or its tasks. See
 //! docs/explanations/security.md.
 //!
-//! The answer to a question is bounded by that question: see
+//! A node's response to a query is validated against that query: see
 //! [`shoal_model::rpc::query::NodeQuery::check`].
 //!
-//! Requests to join and to leave hold no text or list that is kept. Their handlers take them apart
+//! Join and leave requests contain no text or list that is stored. Their handlers destructure them
 //! in the same way.
 //!
-//! * `check`: the rules for each message, and `Checked`, which only they can make.
+//! * `check`: the rules for each message, and `Checked`, which only those rules can create.
 //! * `description`, `status`, `holdings`, `proxy`, `volume`, `text`: the rules for the parts of
 //!   messages.
-//! * `rivals`: host names and keys that another node has.
+//! * `rivals`: host names and keys that are already in use by another node.
 
 mod check;
 mod description;

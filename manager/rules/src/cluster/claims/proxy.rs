@@ -1,4 +1,4 @@
-//! The rules for what a node says in its network feed: about its proxy, and about its peers.
+//! Validates what a node reports in its network feed about its proxy and its peers.
 
 use shoal_model::primitives::error::printable_bytes;
 use shoal_model::primitives::quote::Quote;
@@ -31,9 +31,9 @@ pub fn proxy_report(state: &State, report: ProxyReport) -> ProxyReport {
     }
 }
 
-/// Keeps only the routes and services that exist, each with its fixed number of counts. These may
-/// be lies, so `crate::release_analysis` wants the word of a second node wherever the cluster has
-/// one.
+/// Keeps only the routes and services that exist, each with its fixed number of counters. The
+/// counters may be false, so `crate::release_analysis` requires confirmation from a second node if
+/// the cluster has one.
 pub fn traffic_poll_answer(state: &State, answer: TrafficPollAnswer) -> TrafficPollAnswer {
     let TrafficPollAnswer { mut routes, mut services } = answer;
     routes.retain(|key, _| state.route(key).is_some());
@@ -48,14 +48,14 @@ pub fn traffic_poll_answer(state: &State, answer: TrafficPollAnswer) -> TrafficP
     TrafficPollAnswer { routes, services }
 }
 
-/// Keeps only the tasks that exist. A node can delay the stop of any task by this, but not beyond
-/// its drain timeout.
+/// Keeps only the tasks that exist. With this report a node can delay stopping any task, but not
+/// beyond the task's connection draining timeout.
 pub fn draining(state: &State, tasks: BTreeSet<TaskId>) -> BTreeSet<TaskId> {
     tasks.into_iter().filter(|id| state.task(*id).is_some()).collect()
 }
 
-/// Keeps only the other nodes that exist. The result is a condition of the `reporter`, and nothing
-/// is decided by it.
+/// Keeps only other nodes that exist. The result only becomes a condition about the `reporter`, and
+/// no decision depends on it.
 pub fn suspects(state: &State, reporter: NodeId, peers: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     peers.into_iter().filter(|id| *id != reporter && state.node(*id).is_some()).collect()
 }

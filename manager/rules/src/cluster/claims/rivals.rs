@@ -6,10 +6,11 @@ use shoal_model::spec::MountKind;
 use shoal_model::{Node, NodeDescription, NodeId, Service, Timestamp};
 use shoal_store::{State, cut_off_from_its_data, key_holder, name_holder, substitute_suffix};
 
-/// Takes out of a bounded description of `node` what belongs to other nodes, and says so in its
-/// `corrections`. `addr` is where the node's session comes from.
+/// Removes from the validated description of `node` whatever already belongs to other nodes, and
+/// lists that in its `corrections`. `addr` is the source address of the node's session.
 ///
-/// The result depends on the other nodes, so it must be made again while it has corrections.
+/// The result depends on the other nodes, so it must be recomputed for as long as it has
+/// corrections.
 pub fn yield_to_rivals(
     state: &State,
     node: &Node,
@@ -42,14 +43,15 @@ pub fn yield_to_rivals(
     };
     if let Some(correction) = correction {
         description.corrections.push(correction);
-        // Without a host name, a node goes by its id.
+        // A node without a host name is identified by its id.
         description.hostname = holder(&substitute).map_or(substitute, |_| String::new());
     }
     yield_keys(state, node, &mut description);
     description
 }
 
-/// The name of a node whose host name is taken: `debian-` and the beginning of its id.
+/// Returns the substitute name for a node whose host name is taken: for `debian`, that is `debian-`
+/// followed by the start of the node's id.
 fn substitute(wanted: &str, node_id: NodeId) -> String {
     let suffix = substitute_suffix(node_id);
     let end = wanted.floor_char_boundary(NODE_HOSTNAME_BYTES_MAX - suffix.len());

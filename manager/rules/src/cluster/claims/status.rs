@@ -12,17 +12,18 @@ use shoal_store::bounds::STATUS_TEXT_BYTES_MAX;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// How far a node's clock may be ahead before its times are cut.
+/// How far a node's clock may be ahead before its timestamps are clamped.
 const CLOCK_LEAD_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// Ports in a status beyond those that the task declares: one port may be bound at several
-/// addresses.
+/// Maximum number of ports in a status beyond those that the task declares. One port may be bound
+/// to several addresses.
 const EXTRA_PORTS_MAX: usize = 64;
 
 const VOLUME_PATH_BYTES_MAX: usize = 256;
 const ANONYMOUS_NAME_DIGITS: usize = 64;
 
-/// The status without its bad parts. `None`: it is in a state that only managers set.
+/// Returns the status without its invalid parts, or `None` if it reports a state that only managers
+/// may set.
 pub(super) fn bounded(reported: TaskStatus, task: &Task, now: Timestamp) -> Option<TaskStatus> {
     let TaskStatus {
         state,

@@ -1,7 +1,8 @@
 //! Validates a node's reports about volumes. Only reports about its own role, in the current epoch,
 //! are accepted.
 //!
-//! Figures that differ little from the stored ones are taken as equal, so that they cause no write.
+//! Values that differ only slightly from the stored ones are treated as unchanged, so that they
+//! cause no write.
 
 use shoal_model::cluster::level;
 use shoal_model::primitives::error::{ReportedError, printable_bytes};
@@ -26,18 +27,17 @@ const NAME_BYTES_MAX: usize = 300;
 /// numbers.
 const BYTES_MAX: u64 = u64::MAX >> 1;
 
-/// A size is stored again when it has changed by this much, and by a sixteenth.
+/// A stored size is updated only when it has changed by this much, and also by a sixteenth.
 const SIZE_STEP_BYTES: u64 = 64 << 10;
 
-/// The time that a report is taken to have been on its way. It makes a copy count as older, never
-/// as younger.
+/// The assumed transit time of a report. It can only make a copy count as older, never as newer.
 const REPORT_DELAY: Duration = Duration::from_millis(250);
 
-/// The most by which two reports of one copy are taken to differ.
+/// The maximum difference assumed between two reports of the same copy's time.
 const COPY_JITTER: Duration = Duration::from_secs(1);
 
-/// The highest epoch that is accepted from a node. A volume's record may catch up with the epoch of
-/// a generation marker, and must still be able to count on from there without overflow.
+/// The highest epoch accepted from a node. A volume's record may be raised to the epoch of a
+/// generation marker, and must still be able to increment it without overflow.
 const EPOCH_MAX: u64 = 1 << 48;
 
 /// The maximum number of snapshots that are accepted from a standby's report: it keeps its copy and
@@ -81,8 +81,8 @@ pub fn volume_reports(
     reports.into_iter().filter_map(check).collect()
 }
 
-/// Checks what a node says about its disk. The names are shown in commands that people paste into a
-/// shell.
+/// Validates the data that a node reports having found on its disk. The names appear in commands
+/// that people paste into a shell.
 pub fn found_data(reported: Vec<FoundData>) -> Vec<FoundData> {
     let is_plausible = |FoundData { name, marker, is_retained }: &FoundData| {
         let epoch_min = if *is_retained { UNKNOWN_COPY_EPOCH } else { 1 };
@@ -167,12 +167,13 @@ fn standby_copy(
 ) -> StandbyCopy {
     let has_v0_3 = state.feature_level() >= level::V0_3;
     let serial = report.copy_serial.filter(|serial| has_v0_3 && serial.epoch <= EPOCH_MAX);
-    // A standby whose disk was reverted to a snapshot no longer has the copy of the stored time.
+    // If a standby's disk was reverted to a snapshot, the copy that the stored time refers to no
+    // longer exists.
     let known = stored.as_of.filter(|_| serial >= stored.serial);
     let is_replaced =
         report.copy_epoch.is_some_and(|epoch| epoch < volume.status.history_first_epoch);
-    // A copy with a serial is compared by its epoch alone. After a reboot with a wrong clock it
-    // seems arbitrarily old, and may still be the newest data that there is.
+    // A copy that has a serial is compared by its epoch only. After a reboot with a wrong clock it
+    // can look arbitrarily old, yet still be the newest data available.
     let began_at = volume.status.history_began_at;
     let is_of_history = |age: &Duration| serial.is_some() || ago(now, *age) >= began_at;
     let age = report.copy_age.filter(|age| !is_replaced && is_of_history(age));
@@ -190,7 +191,7 @@ fn standby_copy(
     }
 }
 
-/// Damage comes first, and is not hidden by whatever keeps a new copy from arriving.
+/// Damage is reported first, so that it is not hidden by a problem that blocks new copies.
 fn standby_problem(reported: Option<&str>, is_damaged: bool) -> Option<String> {
     let damage = "the standby copy is damaged, so some of its files can't be read; it waits for a new one, \
                   and that node's disk may be failing";
@@ -294,7 +295,7 @@ fn is_bounded(inventory: &Inventory) -> bool {
     inventory.present.len().max(inventory.missing.len()) <= NOTED_MAX
 }
 
-/// The moment of a copy of this age, by the leader's clock.
+/// Converts a copy's age to a timestamp on the leader's clock.
 fn copy_time(
     volume: &Volume,
     stored: Option<Timestamp>,
@@ -303,8 +304,8 @@ fn copy_time(
 ) -> Option<Timestamp> {
     let as_of = ago(now, age.saturating_add(REPORT_DELAY));
     let step = COPY_JITTER.min(volume.policy.copies.as_ref()?.every / 2);
-    // After a restart a node knows only its last transfer, not that the volume has been idle since.
-    // A stored time in the future is from a clock that was wrong.
+    // After a restart, a node knows only the time of its last transfer, not that the volume has
+    // been idle since. A stored time in the future came from a wrong clock.
     let stays = |it: &Timestamp| as_of.since(*it) < step && *it <= now;
     Some(stored.filter(stays).unwrap_or(as_of))
 }

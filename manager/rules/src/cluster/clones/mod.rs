@@ -1,7 +1,8 @@
 //! Decides which machine acts as a node when several clones have the node's key.
 //!
-//! A machine is refused only on proof: another one has answered after it has asked, or the operator
-//! has chosen another one. Silence proves nothing, and only makes it wait for a bounded time.
+//! A machine is rejected only with proof: either another machine responded after this one made its
+//! request, or the operator has chosen another machine. A missing response proves nothing, and only
+//! makes the machine wait for a limited time.
 
 use crate::{Failure, arguments};
 use shoal_model::Node;
@@ -28,13 +29,13 @@ pub struct Applicant {
     pub addr: IpAddr,
 }
 
-/// What the leader has heard from the machine that has been the node so far.
+/// What the leader knows about the machine that has acted as the node so far.
 #[derive(Debug, Clone, Copy)]
 pub struct Presence {
-    /// The boot and the address of the node's open session.
+    /// The boot id and the address of the node's open session.
     pub session: Option<(BootId, IpAddr)>,
     pub silence: Duration,
-    /// That session has answered a roll call which was made after the applicant had asked.
+    /// That session responded to a liveness check sent after the applicant's request.
     pub has_answered: bool,
 }
 
@@ -57,8 +58,8 @@ pub fn evaluate(state: &State, node: &Node, applicant: Applicant, presence: Pres
         (present, mark) => (present.map(|(_, addr)| addr), mark.is_some()),
     };
     if is_marked {
-        // Below feature level `V0_3` the operator can't choose a machine, so a marked one may take
-        // over a node that is down. Otherwise that node would stay dead.
+        // Below feature level `V0_3` the operator can't choose a machine, so a machine marked as a
+        // clone may take over a node that is down. Otherwise that node would stay down for ever.
         let is_heir = state.feature_level() < level::V0_3 && node.is_down();
         return if is_heir { after_death() } else { Admission::Refused };
     }
@@ -80,7 +81,8 @@ pub fn evaluate(state: &State, node: &Node, applicant: Applicant, presence: Pres
     }
 }
 
-/// The silence after which the node's machine counts as dead, and runs no fenced task any more.
+/// Returns how long the node's machine must be unreachable before it counts as dead and has stopped
+/// all fenced tasks.
 fn time_to_die(state: &State, node: &Node) -> Duration {
     let times = state.heartbeats();
     let is_fenced = state
@@ -95,9 +97,11 @@ fn stored_machine(node: &Node) -> Option<(BootId, IpAddr)> {
     Some((node.description.as_ref()?.boot?, node.status.addr.parse().ok()?))
 }
 
-/// The node with what a request from `addr` and its answer have shown. `None`: nothing is new.
+/// Returns the node updated with what was learned from a request from `addr` and the response to
+/// it, or `None` if nothing changed.
 ///
-/// Only a machine with a mark is recorded, so a late message of an earlier boot raises no alarm.
+/// Only a machine that is marked as a clone is recorded, so a delayed message from an earlier boot
+/// raises no alarm.
 pub fn noted(node: &Node, request: AdmitMachine, addr: IpAddr, answer: Admission) -> Option<Node> {
     let mark = request.mark?;
     let mut next = node.clone();
@@ -124,7 +128,8 @@ fn note_stopped(machine: &mut OtherMachine) {
     }
 }
 
-/// In a full list, the oldest rejected machine is dropped. Its mark still keeps it out.
+/// If the list is full, the oldest rejected machine is dropped. Its mark still prevents its
+/// admission.
 fn add(others: &mut Vec<OtherMachine>, machine: OtherMachine) {
     if others.len() >= OTHER_MACHINES_MAX {
         let Some(old) = others.iter().position(|it| it.choice == Choice::Rejected) else { return };
@@ -133,8 +138,8 @@ fn add(others: &mut Vec<OtherMachine>, machine: OtherMachine) {
     others.push(machine);
 }
 
-/// The machines of a node by the words that [`choose`] takes, with the acting one first. The word
-/// is the address, or the id if several machines have that address.
+/// Lists a node's machines, the active one first, with the identifiers that [`choose`] accepts. The
+/// identifier is the address, or the id if several machines have that address.
 pub fn machines(node: &Node) -> Vec<(String, BootId)> {
     let acting = stored_machine(node).filter(|(boot, _)| node.choice_about(*boot).is_none());
     let others = node.other_machines.iter().map(|other| (other.mark, other.addr));
@@ -146,7 +151,7 @@ pub fn machines(node: &Node) -> Vec<(String, BootId)> {
     named.collect()
 }
 
-/// Makes one machine the node, and rejects the others.
+/// Selects one machine to act as the node, and rejects the others.
 pub fn choose(state: &State, request: &ChooseMachine) -> Result<Vec<StoreAction>, Failure> {
     let ChooseMachine { node_id, machine } = request;
     let node = state.node(*node_id).ok_or_else(|| Failure::not_found("node", *node_id))?;

@@ -8,10 +8,10 @@ use shoal_scheduler::{Relation, constraint, platform_matches};
 use shoal_store::{Misfit, State, check_paths, check_relation, holds_node};
 use std::collections::BTreeMap;
 
-/// The most nodes whose reasons one text gives.
+/// Maximum number of nodes whose reasons are listed in one message.
 const REASONS_MAX: usize = 3;
 
-/// What several tasks take from their node together.
+/// The combined resources that several tasks need on their node.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Needs {
     pub resources: Resources,
@@ -78,7 +78,8 @@ impl Group<'_> {
         needs
     }
 
-    /// Checks that the node can run all members, beside the tasks of other services that `stay`.
+    /// Checks that the node can run all members, in addition to the other services' tasks selected
+    /// by `stay`.
     pub(super) fn check_space(
         &self,
         state: &State,
@@ -108,8 +109,8 @@ impl Group<'_> {
         })
     }
 
-    /// Checks that a group without a node could begin on this one now. Affinities count only here,
-    /// because they never keep a task from its data.
+    /// Checks that a group that has no node yet could start on this one now. Affinities are
+    /// considered only here, because they never separate a task from its data.
     pub(super) fn check_start(&self, state: &State, node: &Node) -> Result<(), NoSpace> {
         if !node.takes_tasks() {
             return Err(NoSpace::Closed);
@@ -126,7 +127,7 @@ impl Group<'_> {
     }
 }
 
-/// The first few of the reasons that speak against nodes, as one text.
+/// Summarises the first few reasons why nodes were rejected.
 pub(super) fn summary<'a>(refused: impl Iterator<Item = (&'a Node, NoSpace)>) -> String {
     let each = refused.map(|(node, why)| format!("node `{}`: {why}", node.display_name()));
     Vec::from_iter(each.take(REASONS_MAX)).join("; ")
@@ -170,7 +171,7 @@ fn check_member(
     Ok(())
 }
 
-/// The affinities that bind a member, which need not exist yet.
+/// Returns the affinities that apply to a member, whose service need not exist yet.
 fn relations(state: &State, member: &Member<'_>) -> Vec<Relation> {
     let own = member.spec.affinities.iter().map(|affinity| Relation {
         affinity: affinity.clone(),

@@ -1,4 +1,5 @@
-//! Which services are linked. Two that are each linked to a third are in one group.
+//! Finds co-location groups: services that are linked by shared data. Links are transitive, so two
+//! services that are each linked to a third are in one group.
 
 use shoal_model::primitives::error::escaped;
 use shoal_model::spec::placement::Together;
@@ -27,7 +28,7 @@ pub struct Member<'a> {
     pub spec: &'a ServiceSpec,
     /// `None` until the service exists.
     pub service: Option<&'a Service>,
-    /// A deployment has yet to give the service this spec.
+    /// This spec is pending: a deployment has not applied it to the service yet.
     pub is_waiting: bool,
     /// How many of its tasks run at a time.
     pub(super) tasks: u64,
@@ -36,18 +37,18 @@ pub struct Member<'a> {
     pub(super) allowed: Option<BTreeSet<NodeId>>,
 }
 
-/// Finds the groups of services, and looks at each stack only once.
+/// Finds co-location groups, and caches them so that each stack is examined only once.
 pub struct Groups<'a> {
     state: &'a State,
     by_stack: BTreeMap<&'a str, Vec<Rc<Group<'a>>>>,
 }
 
-/// What tasks can share only on one node.
+/// Data that tasks can share only if they run on the same node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Link<'a> {
     Stack,
     Volume(&'a str),
-    /// A path of the host, with all that is above and below it.
+    /// A host path, including its parent and child paths.
     Path(&'a str),
 }
 
@@ -80,7 +81,7 @@ impl<'a> Groups<'a> {
         }
     }
 
-    /// The groups of several tasks that have to be where this volume is.
+    /// Returns the multi-task groups that must run on this volume's node.
     pub fn of_volume(&mut self, volume: &Volume) -> Vec<Rc<Group<'a>>> {
         let mut found: Vec<Rc<Group<'a>>> = Vec::new();
         for slot in &volume.bound_slots {
@@ -114,7 +115,7 @@ impl<'a> Group<'a> {
         self.members.iter().filter_map(|member| member.service)
     }
 
-    /// Whether the group never has more than one task, which then shares its node with no other.
+    /// Whether the group can never have more than one task, so that there is nothing to co-locate.
     pub fn is_single(&self) -> bool {
         matches!(&self.members[..], [only] if only.tasks_max() <= 1)
     }
@@ -124,7 +125,7 @@ impl<'a> Group<'a> {
         self.members.iter().any(|member| member.uses(volume))
     }
 
-    /// Says who shares a node and why, with at most `names_max` names in each list.
+    /// Describes which services share a node and why, with at most `names_max` names in each list.
     pub(super) fn describe(&self, names_max: usize) -> String {
         let names = self.members.iter().map(|member| format!("`{}`", member.spec.name));
         let names = listed(names.collect(), names_max);
@@ -202,7 +203,8 @@ impl<'a> Member<'a> {
         })
     }
 
-    /// Services that the file sends to different nodes mean different data by the same path.
+    /// Whether the two services share data. If the file constrains them to different nodes, the
+    /// same path refers to different data.
     fn is_linked_to(&self, other: &Self) -> bool {
         let both = self.allowed.as_ref().zip(other.allowed.as_ref());
         let may_meet = both.is_none_or(|(own, theirs)| !own.is_disjoint(theirs));
@@ -212,8 +214,8 @@ impl<'a> Member<'a> {
     }
 }
 
-/// The volumes of which all tasks of the service must get the same one, on one node. That leaves
-/// out names with placeholders, and storage that every node reaches.
+/// Returns the volumes that all tasks of the service must share on one node. This excludes names
+/// with placeholders, and storage that every node can reach.
 pub(crate) fn linking_volumes<'a>(
     state: &'a State,
     spec: &'a ServiceSpec,
@@ -235,7 +237,7 @@ pub(super) fn stored_members<'a>(state: &'a State, stack: &str) -> Vec<Member<'a
     live.map(|service| Member::new(state, &service.spec)).collect()
 }
 
-/// Turns the `members` into those that the stack has once its deployment has ended.
+/// Updates `members` to what the stack will have once its deployment has finished.
 fn add_waiting<'a>(state: &'a State, stack: &Stack, members: &mut Vec<Member<'a>>) {
     let deployment = &stack.deployment;
     if !stack.current.state.is_running() || deployment.reversal.is_some() {

@@ -1,8 +1,8 @@
 //! Services that share a node, because they mount the same data or their stack runs on one node.
 //! See docs/reference/placement.md.
 //!
-//! No group and no choice of a node is stored. Both follow from the specs, the volumes and the
-//! tasks, so they can't be out of date after a move, a failover or a restore.
+//! Neither groups nor their chosen nodes are stored. Both are derived from the specs, the volumes
+//! and the tasks, so they can't be out of date after a move, a failover or a restore.
 //!
 //! * `group` finds the groups of a stack.
 //! * `capacity` says whether a whole group fits on a node.

@@ -9,7 +9,8 @@ use shoal_scheduler::{Relation, Tie};
 use shoal_store::{State, holds_node, slot_of};
 use std::collections::BTreeMap;
 
-/// The nodes to which its group holds a task, if it does. The store does not check this.
+/// Returns the nodes to which a task is restricted by its group, if any. The store does not enforce
+/// this.
 pub fn tie_of(state: &State, task: &Task) -> Option<Tie> {
     let group = Groups::new(state).of_service(task.service_id)?;
     group.binds(state, task).then(|| group.tie(state))
@@ -39,8 +40,8 @@ impl Split<'_> {
 }
 
 impl Group<'_> {
-    /// Whether the group decides where a task of a member runs. It never keeps a task from the data
-    /// that its slot has already.
+    /// Whether the group decides where a member's task runs. A group never separates a task from
+    /// the data that its slot already has.
     pub fn binds(&self, state: &State, task: &Task) -> bool {
         let mut own = state.volumes_bound_to(slot_of(task));
         !own.any(|volume| task.spec.mount_of(&volume.name).is_some())
@@ -91,15 +92,15 @@ impl Group<'_> {
         self.home_by(state, &self.data(state).ok()?)
     }
 
-    /// The tasks without data that the group has left behind on another node. There are none unless
-    /// their replacements could start at once.
+    /// Returns the group's tasks without data that still run on a different node than the group.
+    /// Returns none unless their replacements could start immediately.
     pub fn stragglers<'s>(&self, state: &'s State) -> Vec<&'s Task> {
         let Some(home) = self.home(state).and_then(|id| state.node(id)) else { return Vec::new() };
         let released = self.members.iter().filter(|it| !it.is_waiting).filter_map(|it| it.service);
         let mut found = Vec::new();
         for service in released {
             found.extend(running(state, service.id).filter(|task| {
-                // An older task is the business of its update.
+                // A task with an older spec is left to the running update.
                 task.spec_version == service.spec_version
                     && task.node_id != Some(home.id)
                     && !task.of_job
@@ -116,7 +117,8 @@ impl Group<'_> {
         if !found.is_empty() && is_open() { found } else { Vec::new() }
     }
 
-    /// One volume on each node that has all of the group's volumes. Empty: it has none yet.
+    /// Returns one volume from each node that has all of the group's volumes. Empty if the group
+    /// has no volumes yet.
     pub(super) fn data<'s>(&self, state: &'s State) -> Result<Vec<&'s Volume>, Split<'s>> {
         let mut all = self.members.iter().flat_map(|member| volume_choices(state, member));
         let mut common = all.next().unwrap_or_default();
@@ -136,8 +138,8 @@ impl Group<'_> {
             .find_map(|member| path_home(state, &member.spec.task, &member.spec.name))
     }
 
-    /// Where the volumes leave a choice, the node with most of the tasks wins. Tasks that follow
-    /// only add to that majority, so they never move back.
+    /// Chooses the group's node. If the volumes allow several nodes, the one with the most tasks
+    /// wins. Moving the other tasks there only strengthens that majority, so they never move back.
     fn home_by(&self, state: &State, data: &[&Volume]) -> Option<NodeId> {
         if let [only] = data {
             return Some(only.node_id);
@@ -160,7 +162,7 @@ impl Group<'_> {
     }
 }
 
-/// The nodes that the result of [`Group::data`] leaves to a group.
+/// Returns the nodes that a group can use, given the result of [`Group::data`].
 pub(super) fn candidates<'s>(state: &'s State, data: &[&Volume]) -> impl Iterator<Item = &'s Node> {
     let nodes = state.nodes().map(|node| &**node);
     nodes.filter(move |node| data.is_empty() || data.iter().any(|it| it.node_id == node.id))
@@ -177,7 +179,8 @@ fn running(state: &State, service_id: ServiceId) -> impl Iterator<Item = &Task> 
     tasks.filter(|task| holds_node(task) && task.desired <= TaskState::Running)
 }
 
-/// Lists of volumes. The member needs one volume of each list, by the scheduler's rules for slots.
+/// Returns lists of candidate volumes. The member needs one volume from each list, following the
+/// scheduler's rules for slots.
 fn volume_choices<'s>(state: &'s State, member: &Member<'_>) -> Vec<Vec<&'s Volume>> {
     let volumes = || state.volumes().map(|volume| &**volume);
     let mut choices: Vec<_> = volumes().filter(|it| member.uses(it)).map(|it| vec![it]).collect();

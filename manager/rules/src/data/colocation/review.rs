@@ -1,7 +1,7 @@
 //! Refuses a change after which a group could not run on one node.
 //!
-//! A stack is checked as a whole, because its services may contradict each other on the way from
-//! one version to the next. A problem that already existed is not refused, so that it can be fixed.
+//! A stack is checked as a whole, because its services may conflict temporarily between one version
+//! and the next. A problem that already existed is not refused, so that it can be fixed.
 
 use super::capacity::summary;
 use super::group::{Group, Member, grouped, stored_members};
@@ -12,7 +12,8 @@ use shoal_model::{Service, ServiceSpec, Task};
 use shoal_store::State;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Checks a version that takes a stack from one state to the other, and says what shares a node.
+/// Checks a version by comparing the stack's state before and after it, and describes which
+/// services share a node.
 pub(crate) fn check_stack(
     before: &State,
     after: &State,
@@ -53,7 +54,8 @@ enum ProblemKind {
     NoNode,
 }
 
-/// A problem is not new if the same services, or more, have had one of its kind.
+/// Fails if a problem is new. It is not new if a known problem of the same kind involved at least
+/// the same services.
 fn refuse_new(known: &[Problem], mut found: Vec<Problem>) -> Result<(), Failure> {
     found.retain(|new| {
         !known.iter().any(|old| old.kind == new.kind && new.services.is_subset(&old.services))
@@ -117,8 +119,9 @@ fn port_clash(group: &Group<'_>) -> Option<String> {
     None
 }
 
-/// A node that is down or drained counts, because that is temporary. So does the capacity that the
-/// stack's other tasks use, because the same change may free it.
+/// Returns why no node can run the group. A node that is down or drained still counts as available,
+/// because that is temporary. So does the capacity used by the stack's other tasks, because the
+/// same change may free it.
 fn lack_of_node(state: &State, group: &Group<'_>, stack: Option<&str>) -> Option<String> {
     let data = match group.data(state) {
         Ok(data) => data,
@@ -127,8 +130,8 @@ fn lack_of_node(state: &State, group: &Group<'_>, stack: Option<&str>) -> Option
             return Some(format!("{why}: {fix}"));
         }
     };
-    // Many stacks are deployed first, and their nodes labelled afterwards. So constraints that no
-    // node meets don't refuse a group that has no placed task yet.
+    // Many stacks are deployed before their nodes are labelled. So a group with no placed task yet
+    // is not refused for constraints that no node meets.
     let awaits_node = |member: &Member<'_>| member.allowed.as_ref().is_some_and(BTreeSet::is_empty);
     let mut tasks = group.services().flat_map(|service| state.tasks_by_service(service.id));
     if group.members.iter().any(awaits_node) && tasks.all(|task| task.node_id.is_none()) {

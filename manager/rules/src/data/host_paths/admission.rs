@@ -1,4 +1,5 @@
-//! Whether a version of a stack can have the paths that it binds, and which of them are created.
+//! Checks that the host paths that a stack version binds are available, and decides which of them
+//! to create.
 //!
 //! Only services that change are checked, so that a problem with one never blocks the release of
 //! another.
@@ -32,15 +33,15 @@ const ERRORS_MAX: usize = 20;
 pub struct PathPlan {
     answers: PathAnswers,
     tracked: BTreeSet<String>,
-    /// The paths to make, each with the nodes on which that may happen.
+    /// The paths to create, each with the nodes on which it may be created.
     new: BTreeMap<String, BTreeSet<NodeId>>,
-    /// The paths that another service of the version may yet make.
+    /// The paths that another service in the version may still create.
     expected: BTreeSet<String>,
-    /// Where tasks have written before their binds had rules.
+    /// The locations that tasks wrote to before their binds had placement rules.
     inherited: Vec<(String, PathHolder)>,
 }
 
-/// What the nodes are asked before a version is checked.
+/// Returns the paths to query on each node before a version is checked.
 pub fn questions(state: &State, items: &[&Item]) -> Result<PathQuestions, Failure> {
     let sources = specs(items).flat_map(|spec| binds::sources(&spec.task).map(String::as_str));
     let mut paths: BTreeSet<_> = specs(items).flat_map(|spec| tracked(&spec.task)).collect();
@@ -58,7 +59,8 @@ impl PathPlan {
     /// Checks the services among `items`, except for those named in `unchanged`.
     ///
     /// # Errors
-    /// One line for each bind that no task could start with, or whose data differs between nodes.
+    /// Has one line for each bind that would prevent every task from starting, or whose data
+    /// differs between nodes.
     pub fn new(
         state: &State,
         items: &[&Item],
@@ -89,12 +91,13 @@ impl PathPlan {
         if errors.is_empty() { Ok(plan) } else { Err(Failure::precondition(errors.join("\n"))) }
     }
 
-    /// The writes that go with the version.
+    /// Returns the writes to commit together with the version.
     pub fn writes(&self, state: &State, ids: &dyn IdSource) -> Vec<StoreAction> {
         self.edits(state, ids).into_actions()
     }
 
-    /// The writes for a forecast, in which a path that is yet to be made exists wherever it could.
+    /// Returns the writes for a placement forecast, which assumes that a path still to be created
+    /// exists on every node where it could be.
     pub fn assumptions(&self, state: &State, ids: &dyn IdSource) -> Vec<StoreAction> {
         let mut edits = self.edits(state, ids);
         for path in self.tracked.iter().filter(|path| self.is_coming(path)) {
@@ -103,8 +106,9 @@ impl PathPlan {
         edits.into_actions()
     }
 
-    /// The directories that each node creates. One set of data is created where the forecast has
-    /// put its tasks. Without such a task, the first one will choose among the nodes.
+    /// Returns the directories that each node should create. A directory for a single set of data
+    /// is created where the forecast has placed its tasks. If there is no such task, the first task
+    /// will choose among the nodes.
     pub fn to_make(&self, state: &State, plans: &[ServicePlan]) -> PathQuestions {
         let mut orders = PathQuestions::new();
         for (path, nodes) in &self.new {
@@ -125,10 +129,10 @@ impl PathPlan {
         orders
     }
 
-    /// Takes the answers to the orders of [`Self::to_make`].
+    /// Records the nodes' responses to the requests from [`Self::to_make`].
     ///
     /// # Errors
-    /// A node has not created a directory.
+    /// A node failed to create a directory.
     pub fn note_made(
         &mut self,
         state: &State,
@@ -153,7 +157,8 @@ impl PathPlan {
     fn edits<'a>(&self, state: &'a State, ids: &'a dyn IdSource) -> PathEdits<'a> {
         let mut edits = PathEdits::new(state, ids);
         self.tracked.iter().for_each(|path| edits.note(path, &self.answers));
-        // An owner that lacks the path no longer has the data of the earlier service.
+        // If a recorded owner no longer has the path, it no longer has the earlier service's data
+        // either.
         for path in self.new.keys() {
             edits.at(path).holders.retain(|it| !self.lacks(it.node_id, path));
         }
@@ -163,7 +168,7 @@ impl PathPlan {
         edits
     }
 
-    /// Notes a source that no node has, if the deployment or one of its services will make it.
+    /// Records a source that no node has, if the deployment or one of its services will create it.
     fn foresee(&mut self, state: &State, items: &[&Item], spec: &ServiceSpec, bind: HostBind<'_>) {
         let source = bind.source;
         let nodes = eligible(state, spec);
@@ -186,7 +191,7 @@ impl PathPlan {
         }
     }
 
-    /// Why tasks would find no source.
+    /// Returns why tasks would not find their bind source.
     fn lack(&self, state: &State, spec: &ServiceSpec, limit: &PathLimit<'_>) -> Option<String> {
         let bind = limit.bind;
         let source = bind.source;
@@ -209,7 +214,8 @@ impl PathPlan {
                 binds::possible_nodes(state, spec).iter().map(|node| node.id).collect()
             }
         };
-        // Only this deployment could make the path, so it must not wait for a node's label.
+        // Only this deployment may create the path, so a matching node must exist now. Labelling
+        // one later would be too late.
         if nodes.is_empty()
             && may_make(state, spec, bind)
             && state.nodes().all(|node| self.lacks(node.id, source))
@@ -243,7 +249,8 @@ impl PathPlan {
         Some(format!("which does not exist on {}: {way_out}", names(state, &lacking)))
     }
 
-    /// Finds data that the store has no record of. Returns why only the user can say where it is.
+    /// Locates data that the store has no record of. If only the user can say where it is, returns
+    /// the reason.
     fn locate(
         &mut self,
         state: &State,
@@ -294,8 +301,9 @@ impl PathPlan {
         })
     }
 
-    /// The nodes that a task could go to, if it would not see the same files on all of them. The
-    /// one that claims to have files is not simply taken, or any node could attract the task.
+    /// Returns the nodes that a task could run on, if they don't all have the same files. The node
+    /// that claims to have files is not chosen automatically, because any node could then attract
+    /// the task.
     fn differing(&self, nodes: &BTreeSet<NodeId>, bind: HostBind<'_>) -> BTreeSet<NodeId> {
         let reports = nodes.iter().filter_map(|id| Some((*id, self.report(*id, bind.source)?)));
         let able = reports.filter(|(_, it)| bind.is_provided || it.kind == PathKind::Files);
@@ -361,7 +369,8 @@ fn may_make(state: &State, spec: &ServiceSpec, bind: HostBind<'_>) -> bool {
         && !is_deployed(state, &spec.name)
 }
 
-/// Whether the service has its node create the path, or is a job that writes a directory above it.
+/// Whether the service asks its node to create the path, or is a job that writes to one of its
+/// parent directories.
 fn may_provide(spec: &ServiceSpec, path: &str) -> bool {
     spec.task.host_binds().any(|bind| {
         if Path::new(bind.source).starts_with(path) {

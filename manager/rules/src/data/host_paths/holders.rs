@@ -28,7 +28,7 @@ pub fn held(state: &State, node_id: NodeId) -> BTreeSet<(&str, &str)> {
     found
 }
 
-/// The plain form of a path that a user has given, if data can be there.
+/// Normalises a user-supplied path, and fails if it can't contain data.
 pub fn data_path(given: &str) -> Result<String, Failure> {
     bind_path(given).filter(|path| !is_of_system(path)).ok_or_else(|| {
         Failure::invalid(format!(
@@ -38,8 +38,8 @@ pub fn data_path(given: &str) -> Result<String, Failure> {
     })
 }
 
-/// Records that the data of a path, and of the paths below it, is on the node. `answers` has what
-/// that node says about the path.
+/// Records that the data at a path, and at the paths below it, is on the node. `answers` contains
+/// that node's report about the path.
 pub fn assignment(
     state: &State,
     request: &AssignPath,
@@ -87,7 +87,8 @@ fn check_target(state: &State, request: &AssignPath, answers: &PathAnswers) -> R
     }))
 }
 
-/// The node among `nodes` that gives the data up. One that was removed has no name to ask for.
+/// Returns the node among `nodes` that gives up the data. A removed node can't be specified by
+/// name.
 fn former_holder(
     state: &State,
     request: &AssignPath,
@@ -112,8 +113,8 @@ fn former_holder(
     }
 }
 
-/// Fails while a task on the node still uses the path. Whatever that task goes on writing would be
-/// lost with its next start.
+/// Fails while a task on the node still uses the path. Anything that the task wrote afterwards
+/// would be lost at its next start.
 fn check_unused(state: &State, record: &HostPath, node_id: NodeId) -> Result<(), Failure> {
     let is_up = state.node(node_id).is_some_and(|node| !node.is_down());
     let user = state.tasks_by_node(node_id).find(|task| {

@@ -1,4 +1,4 @@
-//! Changes of what the store knows about paths.
+//! Updates the stored records of host paths.
 
 use crate::IdSource;
 use crate::data::path_reports::PathAnswers;
@@ -36,7 +36,8 @@ impl<'a> PathEdits<'a> {
         })
     }
 
-    /// Takes the answers about a path. A node that gave none keeps its last one.
+    /// Records the nodes' reports about a path. A node that did not respond keeps its previous
+    /// report.
     pub(super) fn note(&mut self, path: &str, answers: &PathAnswers) {
         let state = self.state;
         let found = &mut self.at(path).found;

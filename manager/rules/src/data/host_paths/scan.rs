@@ -1,5 +1,5 @@
-//! Keeps the records of host paths up to date between deployments. A node that has a path is asked
-//! again only while a task with that path does not start, so that idle disks can sleep.
+//! Keeps the records of host paths up to date between deployments. A node that has a path is
+//! queried again only while a task with that path fails to start, so that idle disks can spin down.
 
 use super::records::PathEdits;
 use crate::IdSource;
@@ -11,7 +11,7 @@ use shoal_model::{Task, TaskSpec, TaskState};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The paths of the tasks that wait for a node, or whose node does not get them going.
+/// Returns the paths of tasks that are waiting for a node, or that their node has not started.
 pub fn awaited(state: &State) -> BTreeSet<&str> {
     let waiting = tasks(state).filter(|task| is_waiting(task));
     waiting.flat_map(|task| tracked(&task.spec)).collect()
@@ -24,7 +24,7 @@ pub fn is_waiting(task: &Task) -> bool {
         && tracked(&task.spec).next().is_some()
 }
 
-/// What the nodes are asked in one round.
+/// Returns the paths to query on each node in one round.
 pub fn questions(state: &State) -> PathQuestions {
     let awaited = awaited(state);
     let mut questions = PathQuestions::new();
@@ -40,8 +40,8 @@ pub fn questions(state: &State) -> PathQuestions {
     questions
 }
 
-/// Stores the answers, and forgets the paths that nothing uses and that have no data. `asked_in` is
-/// the state from before the questions, so that a record that has changed since refuses the write.
+/// Stores the responses, and deletes the records of unused paths that have no data. `asked_in` is
+/// the state from before the queries, so that the write fails for a record that has changed since.
 pub fn writes(asked_in: &State, answers: &PathAnswers, ids: &dyn IdSource) -> Vec<StoreAction> {
     let used = used(asked_in);
     let mut edits = PathEdits::new(asked_in, ids);
@@ -56,7 +56,7 @@ pub fn writes(asked_in: &State, answers: &PathAnswers, ids: &dyn IdSource) -> Ve
     edits.into_actions().into_iter().chain(removals).collect()
 }
 
-/// Holds a task back until each of its paths has a record, in which its node can be noted.
+/// Delays scheduling a task until each of its paths has a record in which its node can be stored.
 pub fn unrecorded(state: &State, task: &Task) -> Option<Refusal> {
     let path = tracked(&task.spec).find(|path| state.host_path_at(path).is_none())?;
     Some(Refusal {

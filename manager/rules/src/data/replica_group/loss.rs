@@ -40,7 +40,8 @@ pub fn describe(state: &State, service: &Service) -> Option<String> {
     Some(format!("in {}{origin}: its {} members stop {pace}", name(&group), group.size()))
 }
 
-/// A node that has a majority of the service's group, in words, if the cluster has other nodes.
+/// Describes the node that runs a majority of the service's group, if there is one and the cluster
+/// has other nodes.
 pub fn colocated_majority(state: &State, service: &Service, now: Timestamp) -> Option<Sentence> {
     let members = Members::of(state, service, now.into())?;
     let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -109,7 +110,8 @@ fn remaining(members: &Members<'_>, without: NodeId) -> usize {
     serving.filter(|member| member.node_id != Some(without)).count()
 }
 
-/// What the loss of a volume means if it is that of one member, and other members serve.
+/// Returns the impact of losing a volume, if it belongs to one member and other members are
+/// serving.
 pub fn member_loss(state: &State, volume: &Volume, now: Timestamp) -> Option<MemberLoss> {
     let mut services = volume.bound_slots.iter().filter_map(|key| state.service(key.service_id));
     let members = services.find_map(|service| Members::of(state, service, now.into()))?;

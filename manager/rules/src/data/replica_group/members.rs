@@ -48,8 +48,8 @@ pub enum Absence {
     /// Its node is restarting, or has not reported to this leader yet.
     NodeRestarting(NodeId),
     NotReady,
-    /// It serves, but has not done so for its monitor window. The time is set unless a report of
-    /// its node will end the wait.
+    /// It is serving, but has not yet done so for its whole monitor window. Holds the remaining
+    /// time, unless the wait will be ended by a report from its node.
     Unproven(Option<Duration>),
 }
 
@@ -76,8 +76,8 @@ impl<'a> Members<'a> {
         Some(Self { state, group, all })
     }
 
-    /// The member that must become available before `task` may be stopped for planned work.
-    /// `is_stopping` names the tasks whose stop is decided, but not stored yet.
+    /// Returns the member that must become available before `task` may be stopped for planned work.
+    /// `is_stopping` identifies tasks whose stop has been decided but not stored yet.
     ///
     /// The budget is the update parallelism of the task's service, and 0 means no limit.
     pub fn blocker(
@@ -93,7 +93,8 @@ impl<'a> Members<'a> {
         self.over_budget(task, unavailable.collect())
     }
 
-    /// Returns the gravest of `unavailable` if they use up the budget of the task's service.
+    /// Returns the most serious of `unavailable` if they exhaust the disruption budget of the
+    /// task's service.
     pub(crate) fn over_budget(
         &self,
         task: &Task,
@@ -104,7 +105,7 @@ impl<'a> Members<'a> {
         unavailable.get(usize::try_from(budget.checked_sub(1)?).ok()?).copied()
     }
 
-    /// When a member becomes available without any change of the store.
+    /// Returns the time until a member becomes available without any change in the store.
     pub fn next_change(&self) -> Option<Duration> {
         let waits = self.all.iter().filter_map(|member| match member.absence? {
             Absence::Unproven(left) => left,
@@ -130,7 +131,7 @@ impl<'a> Member<'a> {
 }
 
 impl Absence {
-    /// Whether the member stays away until somebody repairs something.
+    /// Whether the member stays unavailable until somebody intervenes.
     pub const fn is_lasting(self) -> bool {
         matches!(self, Self::NodeDown(_) | Self::NodeUnfit(_) | Self::NoNode | Self::ScaledAway)
     }
@@ -179,7 +180,7 @@ pub(crate) fn members_on(
     })
 }
 
-/// The slots that the service has, and as many empty ones as it lacks.
+/// Returns a member for each existing slot of the service, plus an empty one for each missing slot.
 fn members<'a>(state: &'a State, service: &'a Service, now: Moment) -> Vec<Member<'a>> {
     let ServiceMode::Replicated { replicas } = service.spec.mode else { return Vec::new() };
     let mut slots: BTreeMap<u64, Vec<&Task>> = BTreeMap::new();
@@ -205,7 +206,7 @@ fn members<'a>(state: &'a State, service: &'a Service, now: Moment) -> Vec<Membe
     slots.into_iter().map(|(slot, tasks)| member(proofs, slot, &tasks)).collect()
 }
 
-/// The member of a service without replicas, if that has run and left a volume.
+/// Returns the member for a service that is scaled to 0, if it has run before and left a volume.
 fn scaled_away<'a>(state: &'a State, service: &'a Service) -> Option<Member<'a>> {
     let volume = state.volumes_bound_to(SlotKey { service_id: service.id, slot: 1 }).next()?;
     let (node_id, absence) = (Some(volume.node_id), Some(Absence::ScaledAway));
@@ -256,7 +257,8 @@ fn member<'a>(proofs: Proofs<'a>, slot: u64, tasks: &[&'a Task]) -> Member<'a> {
     Member { service, slot, task, node_id, is_pinned, absence }
 }
 
-/// A proof is final, but a container that has restarted since must catch up with its peers again.
+/// Passing the monitor window is permanent, but a container that has restarted since must catch up
+/// with its peers again.
 fn unproven(proofs: Proofs<'_>, task: &Task) -> Option<Absence> {
     if proofs.of(task) < Proof::Window {
         return Some(Absence::Unproven(proofs.next_change(task)));

@@ -1,4 +1,4 @@
-//! Keeps planned work from taking the quorum of a replicated database. See
+//! Prevents planned work from breaking the quorum of a replicated database. See
 //! docs/reference/replica-groups.md.
 //!
 //! The store says [which services form a group](shoal_store::State::replica_group).

@@ -14,13 +14,13 @@ use std::path::Path;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Written<'a> {
     Volume(&'a str),
-    /// A host path. A directory above or below it counts as other data, as with a file manager or
-    /// a tool for backups.
+    /// A host path. A parent or child directory counts as different data, such as when a file
+    /// manager or a backup tool mounts it.
     Path(&'a str),
 }
 
 impl<'a> Written<'a> {
-    /// All that the tasks write, except for volumes in memory.
+    /// Returns everything that the tasks write to, except in-memory volumes.
     pub(super) fn by(task: &'a TaskSpec) -> impl Iterator<Item = Self> {
         let is_tmpfs = |mount: &Mount| {
             matches!(&mount.kind, MountKind::Volume { options, .. }
@@ -49,7 +49,8 @@ impl<'a> Written<'a> {
         }
     }
 
-    /// Whether the spec shows that this is data. A bind without a rule may be of anything.
+    /// Whether the spec shows that this holds data. A bind without a placement rule could be
+    /// anything.
     pub(super) fn is_data_of(self, state: &State, spec: &ServiceSpec) -> bool {
         let Self::Path(path) = self else { return true };
         let is_found = |kind| {
@@ -90,8 +91,7 @@ impl<'a> Written<'a> {
         }
     }
 
-    /// Whether the user has said that this volume or path is for sharing, in this spec or by a
-    /// command.
+    /// Whether the user has marked this volume or path as shared, in this spec or with a command.
     pub(super) fn is_for_sharing(self, state: &State, spec: &ServiceSpec) -> bool {
         match self {
             Self::Volume(name) => writers::expects_many_writers(state, spec, name),
@@ -112,7 +112,7 @@ impl<'a> Written<'a> {
         self.volumes(state).flat_map(|volume| &volume.used_by).map(|user| user.slot).max()
     }
 
-    /// Whether a task of the service with this name has ever got this volume or path.
+    /// Whether a task of the named service has ever been assigned this volume or path.
     pub(super) fn was_used_by(self, state: &State, service: &str) -> bool {
         let Self::Path(path) = self else {
             return self.volumes(state).flat_map(|it| &it.used_by).any(|it| it.service == service);

@@ -1,6 +1,6 @@
-//! Refuses the step from one writer to two, until the user says that the data is for sharing. Shoal
-//! can't always tell uploads from a database, which a second server on its files destroys. See
-//! docs/reference/volumes.md, "Writers".
+//! Refuses to go from one writer to two until the user marks the data as shared. Shoal can't always
+//! distinguish uploaded files from a database, and a second server on the same files destroys a
+//! database. See docs/reference/volumes.md, "Writers".
 //!
 //! Only requests are checked, and a version of a stack as a whole, so nothing that runs is ever
 //! stopped by this rule. The limit that a user can set on a volume is in `volumes::writers`.

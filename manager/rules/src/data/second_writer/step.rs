@@ -13,7 +13,7 @@ pub(crate) struct SpecChange<'a> {
     pub state: &'a State,
     /// The specs that services get.
     pub specs: Vec<&'a ServiceSpec>,
-    /// The services that are stopped and removed before another takes their data.
+    /// The services that are stopped and removed before another service takes over their data.
     pub pruned: &'a [ServiceId],
 }
 
@@ -33,15 +33,16 @@ impl<'a> SpecChange<'a> {
         Self { state, specs: vec![spec], pruned: &[] }
     }
 
-    /// Refuses a second writer. A request of Docker's clients is not strict: it keeps Swarm's
-    /// meaning, unless the data is a database's, or has settings that Swarm does not know.
+    /// Refuses a second writer. Requests from Docker's clients are not strict: they keep Swarm's
+    /// behaviour, unless the data belongs to a database or has settings that Swarm does not have.
     pub(crate) fn check(&self, is_strict: bool) -> Result<(), Failure> {
         let state = self.state;
         let refused = self.second_writers().into_iter().find(|it| is_strict || it.is_grave(state));
         refused.map_or(Ok(()), |writer| Err(Failure::precondition(writer.explain(state))))
     }
 
-    /// The warnings about paths, for a request that is not strict. Volumes have their own.
+    /// Returns the warnings about host paths for a non-strict request. Volumes have separate
+    /// warnings.
     pub(crate) fn path_warnings(&self) -> Vec<String> {
         let mut found = self.second_writers();
         found.retain(|writer| matches!(writer.data, Written::Path(_)));
@@ -64,7 +65,7 @@ impl<'a> SpecChange<'a> {
         found
     }
 
-    /// Whether the volume or path is known to hold data, and nobody says that it is for sharing.
+    /// Whether the volume or path is known to hold data, and is not marked as shared.
     fn is_guarded(&self, data: Written<'_>, is_database: bool) -> bool {
         let stored = self.state.live_services().map(|service| &service.spec);
         let others = stored.filter(|old| self.specs.iter().all(|new| new.name != old.name));
@@ -74,7 +75,7 @@ impl<'a> SpecChange<'a> {
             && !writers.iter().any(|spec| data.is_for_sharing(self.state, spec))
     }
 
-    /// Whether the service begins to write the data with several tasks.
+    /// Whether the change makes several tasks of the service write the data for the first time.
     fn adds_task(&self, data: Written<'_>, spec: &ServiceSpec) -> bool {
         if !data.has_several_in(spec) {
             return false;
@@ -88,12 +89,13 @@ impl<'a> SpecChange<'a> {
         if !earlier.is_empty() {
             return !earlier.iter().any(|old| data.has_several_in(old));
         }
-        // With Swarm's meaning, the replicas that a volume has from its start are refused only
-        // for a database.
+        // With Swarm's defaults, several replicas that share a volume from its creation are refused
+        // only for a database.
         data.links(state, spec) || data.slot_max(state) == Some(1) || data.database(spec).is_some()
     }
 
-    /// The service that serves the same database as this one would, even in the same file.
+    /// Returns another service that serves the same database as this one would, even if both are in
+    /// the same stack file.
     fn other_server(&self, data: Written<'_>, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
         let database = data.database(spec).filter(|_| self.is_newcomer(data, spec))?;
         let state = self.state;
@@ -109,7 +111,7 @@ impl<'a> SpecChange<'a> {
         })
     }
 
-    /// The writer beside which the service begins to write the data.
+    /// Returns the existing writer that the service would join in writing the data.
     fn rival(&self, data: Written<'_>, spec: &'a ServiceSpec) -> Option<&'a ServiceSpec> {
         if !self.is_newcomer(data, spec) {
             return None;
@@ -119,7 +121,7 @@ impl<'a> SpecChange<'a> {
         let is_sibling = |other: &ServiceSpec| stack_of(other) == stack_of(spec);
         let mut present: Vec<&Service> = state.live_services().collect();
         present.retain(|other| {
-            // A stopped service may come back beside the others of its stack.
+            // A stopped service may resume writing alongside the other services in its stack.
             let may_resume = stack_of(spec).is_some() && is_sibling(&other.spec);
             writes(state, other, data, may_resume) && meets(&other.spec)
         });
@@ -208,8 +210,8 @@ impl SecondWriter<'_> {
     }
 }
 
-/// Whether the service writes the data by its spec, or by a task that has an older spec or a
-/// placeholder filled in. A job that has done its work does not.
+/// Whether the service writes the data, according to its spec or to one of its tasks, which may
+/// have an older spec or a filled-in placeholder. A completed job does not count.
 fn writes(state: &State, service: &Service, data: Written<'_>, counts_stopped: bool) -> bool {
     let spec = &service.spec;
     let tasks = || state.tasks_by_service(service.id);
@@ -224,8 +226,8 @@ fn writes(state: &State, service: &Service, data: Written<'_>, counts_stopped: b
             .any(|it| holds_node(it) && it.desired <= TaskState::Running && data.is_in(&it.spec))
 }
 
-/// Whether the service only comes back to data that it has been sharing with `other`: after it was
-/// scaled to 0, or after a deployment that did not get as far as to create it.
+/// Whether the service is only returning to data that it already shared with `other`: after being
+/// scaled to 0, or after a deployment that ended before creating it.
 fn have_shared(state: &State, data: Written<'_>, spec: &ServiceSpec, other: &Service) -> bool {
     let is_declared = |spec: &ServiceSpec| {
         in_file(state, spec).is_some_and(|it| data.is_in(&it.task) && !is_stopped(it))
@@ -245,8 +247,8 @@ fn last_running(service: &Service) -> Option<&ServiceSpec> {
     [&service.spec].into_iter().chain(service.previous_spec.as_deref()).find(|it| !is_stopped(it))
 }
 
-/// The service's spec in the current version of its stack, which this rule has accepted. That can't
-/// be said of a rollback, which leaves services out.
+/// Returns the service's spec in its stack's current version, which this rule has already accepted.
+/// That is not true of a rollback, which omits services.
 fn in_file<'a>(state: &'a State, spec: &ServiceSpec) -> Option<&'a ServiceSpec> {
     let stack = state.stack_by_name(stack_of(spec)?).filter(|it| it.current.restores.is_none())?;
     declared(state, stack).find(|declared| declared.name == spec.name)

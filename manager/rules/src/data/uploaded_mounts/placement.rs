@@ -8,8 +8,8 @@ use shoal_model::storage::uploaded_mount::ProjectCopy;
 use shoal_model::{NodeId, Service, Task, TaskSpec};
 use shoal_store::{State, check_fit, holds_node, last_node};
 
-/// The node of the best copy for a new task. The leader hears of a write only after a while, so a
-/// copy that the slot may have written to is better than none.
+/// Returns the node with the best copy for a new task. The leader learns of writes only after a
+/// delay, so a copy that the slot may have modified is better than none.
 pub(crate) fn home(state: &State, task: &Task) -> Option<NodeId> {
     let mut copies = within_reach(state, &task.spec).peekable();
     copies.peek()?;
@@ -30,7 +30,8 @@ pub(crate) fn home(state: &State, task: &Task) -> Option<NodeId> {
     best.map(|copy| copy.node_id)
 }
 
-/// The node of the written copy that was used last, among those that a task could get now.
+/// Returns the node with the most recently used modified copy, among the nodes that could run a
+/// task now.
 pub fn written_node(state: &State, spec: &TaskSpec) -> Option<NodeId> {
     newest_written(state, spec).map(|copy| copy.node_id)
 }
@@ -41,8 +42,8 @@ pub fn has_written_copy(state: &State, spec: &TaskSpec, node_id: NodeId) -> bool
     written.any(|copy| copy.node_id == node_id && mounts(spec, copy))
 }
 
-/// The replicas that lack what another replica has written, and that can move to its node without a
-/// loss of data or any downtime. Only tasks that were created before the write was found count, so
+/// Returns the replicas that lack another replica's modifications, and that can move to its node
+/// without data loss or downtime. Only tasks created before the modification was detected count, so
 /// each slot is tried once.
 pub fn stragglers<'a>(state: &'a State, service: &Service) -> Vec<&'a Task> {
     let spec = &service.spec;
@@ -75,7 +76,7 @@ fn newest_written<'a>(state: &'a State, spec: &'a TaskSpec) -> Option<&'a Projec
     within_reach(state, spec).filter(|copy| copy.written.is_some()).max_by_key(|copy| copy.used_at)
 }
 
-/// The copies of the spec's files on the nodes that could get its task.
+/// Returns the copies of the spec's files on nodes that could run its task.
 fn within_reach<'a>(state: &'a State, spec: &'a TaskSpec) -> impl Iterator<Item = &'a ProjectCopy> {
     let own = state.project_copies().map(|copy| &**copy).filter(move |copy| mounts(spec, copy));
     own.filter(move |copy| {

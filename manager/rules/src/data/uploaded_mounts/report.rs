@@ -8,7 +8,7 @@ use shoal_model::storage::uploaded_mount::{ProjectCopy, copy_name};
 use shoal_model::{NodeId, Service, TaskState};
 use shoal_store::{State, holds_node};
 
-/// A written copy of the files that a service mounts.
+/// A modified copy of the files that a service mounts.
 pub struct Report<'a> {
     state: &'a State,
     service: &'a Service,
@@ -17,7 +17,7 @@ pub struct Report<'a> {
     is_missed: bool,
 }
 
-/// The written copies of the service's files, the gravest first.
+/// Returns the modified copies of the service's files, the most serious first.
 pub fn of_service<'a>(state: &'a State, service: &'a Service) -> Vec<Report<'a>> {
     let report = |copy: &'a ProjectCopy| {
         let is_missed = state.tasks_by_service(service.id).any(|task| {
@@ -41,12 +41,12 @@ pub fn set_aside(state: &State, node_id: NodeId) -> Vec<String> {
 }
 
 impl Report<'_> {
-    /// Whether the service runs, and no task has what was written.
+    /// Whether the service is running but none of its tasks has the modified files.
     pub fn is_stranded(&self) -> bool {
         self.is_missed && !is_in_use(self.state, self.copy)
     }
 
-    /// One line, with no name that a task has chosen.
+    /// Returns a one-line reason, which contains no file name chosen by a task.
     pub fn reason(&self) -> Sentence {
         let effect = if self.is_missed {
             "its tasks on other nodes don't see that"
@@ -63,8 +63,8 @@ impl Report<'_> {
         )
     }
 
-    /// What the user can do. It leaves out the end of the volume's name, which would let a viewer
-    /// confirm a guess at the files.
+    /// Returns advice for the user. It omits the end of the volume's name, which would let a viewer
+    /// confirm a guess at the files' content.
     pub fn way_out(&self) -> String {
         let keep = "If that is data, make it a volume: see \"What tasks write\" in the reference \
                     on relative bind mounts.";

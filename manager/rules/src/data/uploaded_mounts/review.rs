@@ -13,7 +13,7 @@ use shoal_model::storage::uploaded_mount::{
 use shoal_store::State;
 use std::path::Path;
 
-/// A new version of a stack, with what the nodes say about the copies of that stack.
+/// A new version of a stack, with the nodes' reports on that stack's copies.
 pub struct Review<'a> {
     pub state: &'a State,
     pub stack: &'a str,
@@ -21,7 +21,7 @@ pub struct Review<'a> {
     pub specs: Vec<&'a TaskSpec>,
     /// The paths that are uploaded bind mounts although the file does not say so.
     pub guessed_paths: &'a [String],
-    /// Nothing is refused, because the user has said so, or rolls back.
+    /// Nothing is refused, because the user has allowed it or is rolling back.
     pub may_leave_writes: bool,
     pub answers: &'a CopyAnswers,
 }
@@ -52,8 +52,8 @@ impl<'a> Review<'a> {
     /// The warnings about the copies that the version uses or leaves.
     ///
     /// # Errors
-    /// It puts other files or an empty volume in the place of a copy, and tasks have written to
-    /// that, or a node that is up does not say whether they have.
+    /// The version replaces a copy with other files or an empty volume, and either tasks have
+    /// modified that copy, or its node is up but has not reported whether they have.
     pub fn check(&self) -> Result<Vec<String>, Failure> {
         let own = self.state.project_copies().filter(|it| it.stack.as_deref() == Some(self.stack));
         let mut warnings = Vec::new();
@@ -110,8 +110,9 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// The warning or the refusal for a copy whose node has not said whether it was written to. A
-    /// node that is down holds no release up, because its tasks have left the copy already.
+    /// Returns the warning or refusal for a copy whose node has not reported whether it was
+    /// modified. A node that is down never blocks a release, because its tasks have already stopped
+    /// using the copy.
     fn evaluate_silence(&self, copy: &ProjectCopy, is_refused: bool) -> Result<String, Failure> {
         let node = self.state.node_name(copy.node_id);
         let fact = format!(
@@ -138,7 +139,7 @@ impl<'a> Review<'a> {
     }
 
     /// Whether the version drops the copy's path, and mounts something new at its target. A volume
-    /// that has data does not count: it may have adopted another node's copy.
+    /// that already has data does not count, since it may have adopted another node's copy.
     fn is_displaced(&self, copy: &ProjectCopy) -> bool {
         let is_filled =
             |name: &str| self.state.volumes().any(|it| it.name == name && !it.status.awaits_data);
@@ -156,7 +157,7 @@ impl<'a> Review<'a> {
         services.filter(|service| !service.pending_delete).map(|service| &service.spec.task)
     }
 
-    /// `path` is that of the copy, if the version still has it.
+    /// `path` is the copy's path, if the version still includes it.
     fn ways_out(&self, copy: &ProjectCopy, written: &Written, path: Option<&str>) -> String {
         let adoption = |volume: &str, edit: &str| {
             format!(

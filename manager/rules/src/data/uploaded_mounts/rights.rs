@@ -7,8 +7,8 @@ use shoal_model::primitives::error::escaped;
 use shoal_model::stack::Item;
 use shoal_store::State;
 
-/// Checks an admin's version, which has these `items`. A copy counts even if its node has found no
-/// write, because a deployer's process may write until its task has stopped.
+/// Checks an admin's version, which consists of `items`. A copy counts even if its node has
+/// detected no write, because a deployer's process can write until its task has stopped.
 pub fn check(state: &State, request: &DeployStack, items: &[&Item]) -> Result<(), Failure> {
     let stack = request.name.as_str();
     if !access::has_deployers(state, stack)

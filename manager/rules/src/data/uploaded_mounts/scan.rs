@@ -1,5 +1,5 @@
-//! Keeps the records of the nodes' copies up to date. A node is asked only about the copies of
-//! tasks that it was given, so it can't claim any other.
+//! Keeps the records of the nodes' copies up to date. A node is queried only about the copies of
+//! tasks that were assigned to it, so it can't claim to have any other.
 
 use shoal_model::storage::uploaded_mount::{CopyReports, ProjectCopy, Written};
 use shoal_model::store::command::{Object, ObjectKey, StoreAction};
@@ -7,7 +7,7 @@ use shoal_model::{NodeId, TaskSpec, Timestamp};
 use shoal_store::{State, holds_node};
 use std::collections::BTreeMap;
 
-/// What each node has answered. One that gave no answer is missing.
+/// Each node's response. Nodes that did not respond are omitted.
 pub type CopyAnswers = BTreeMap<NodeId, CopyReports>;
 
 /// The images that each node is asked about: those of one stack, or all.
@@ -20,9 +20,9 @@ pub fn questions(state: &State, stack: Option<&str>) -> BTreeMap<NodeId, Vec<Str
     questions
 }
 
-/// Stores the answers, and forgets the copies that hold nothing and can get nothing any more.
-/// `asked_in` is the state from before the questions, so that a record refuses the write if its
-/// node has got another task since.
+/// Stores the responses, and deletes the records of copies that have no modifications and can't get
+/// any. `asked_in` is the state from before the queries, so that the write fails for a record whose
+/// node has been assigned another task since.
 pub fn writes(asked_in: &State, answers: &CopyAnswers, now: Timestamp) -> Vec<StoreAction> {
     let write = |copy: &ProjectCopy| {
         let key = ObjectKey::ProjectCopy(copy.id);
@@ -45,7 +45,7 @@ pub fn writes(asked_in: &State, answers: &CopyAnswers, now: Timestamp) -> Vec<St
     asked_in.project_copies().filter_map(|copy| write(copy)).collect()
 }
 
-/// What its node has said about the copy, unless it was silent.
+/// Returns the node's report on the copy, if the node responded.
 pub(super) fn answer<'a>(
     answers: &'a CopyAnswers,
     copy: &ProjectCopy,

@@ -1,7 +1,7 @@
 //! The anonymous volumes that a slot keeps, such as an image's `VOLUME`.
 //!
-//! They are no objects of the store. A node gives them to the slot's next task if the last one has
-//! ended there. So the next task prefers that node, but never waits for it.
+//! They are not objects in the store. A node passes them to the slot's next task if the previous
+//! task ended on that node. So the next task prefers that node, but never waits for it.
 
 use shoal_model::monitoring::sentence::Sentence;
 use shoal_model::sentence;
@@ -18,13 +18,15 @@ pub struct Unprotected<'a> {
     volume: &'a AnonymousVolume,
 }
 
-/// The task that has the anonymous volumes of the place of `task`: the one that runs, or else the
-/// last that did. If that one's mounts cover them all, it is an earlier one.
+/// Returns the task that owns the anonymous volumes of the slot of `task`: the running task, or
+/// else the last one that ran. If that task's mounts cover all those volumes, an earlier task owns
+/// them.
 pub(crate) fn holder<'a>(state: &'a State, task: &'a Task) -> Option<&'a Task> {
     holders(state, task).first().copied()
 }
 
-/// Whether the task has anonymous volumes of its place. They would be removed with its record.
+/// Whether the task owns anonymous volumes of its slot. Deleting the task's record would remove
+/// them.
 pub fn is_holder(state: &State, task: &Task) -> bool {
     !task.status.anonymous_volumes.is_empty()
         && holders(state, task).iter().any(|it| it.id == task.id)
@@ -41,8 +43,8 @@ pub(super) fn is_anonymous(mount: &Mount) -> bool {
     matches!(&mount.kind, MountKind::Volume { name, .. } if name.is_empty())
 }
 
-/// Whether a task of `spec` would get an anonymous volume at `target`. Only nodes know an image, so
-/// this is `None` unless a task in the service's history tells.
+/// Whether a task with `spec` would get an anonymous volume at `target`. Only nodes know an image's
+/// volumes, so this is `None` unless a task in the service's history shows the answer.
 pub(super) fn is_expected(state: &State, spec: &ServiceSpec, target: &str) -> Option<bool> {
     let is_there = |path: &str| Path::new(path) == Path::new(target);
     if covers(&spec.task, target) {
@@ -73,7 +75,8 @@ pub fn with_data<'a>(state: &'a State, service: &Service) -> Vec<Unprotected<'a>
     written.map(|(task, volume)| Unprotected { task, volume }).collect()
 }
 
-/// The anonymous volumes of the last task of each place. What a job leaves in one is nobody's data.
+/// Returns the anonymous volumes of each slot's last task. Files that a job leaves in one don't
+/// count as data.
 pub(super) fn in_use<'a>(
     state: &'a State,
     service: &Service,
@@ -87,7 +90,7 @@ pub(super) fn in_use<'a>(
 }
 
 impl Unprotected<'_> {
-    /// One line. The path is the node's word, and so follows the colon.
+    /// Returns a one-line reason. The path is reported by the node, so it goes after the colon.
     pub fn reason(&self) -> Sentence {
         sentence!(
             "service `{service}` keeps data in an anonymous volume, which would be lost with its \
@@ -97,7 +100,7 @@ impl Unprotected<'_> {
         )
     }
 
-    /// The steps that bring the data into a named volume.
+    /// Returns the steps for moving the data into a named volume.
     pub fn way_out(&self, state: &State) -> String {
         format!(
             "If that data matters, mount a named volume at its path, and deploy with \
@@ -112,8 +115,8 @@ impl Unprotected<'_> {
     }
 }
 
-/// The tasks of the place that keep a volume, the newest first. An earlier task keeps one that the
-/// mounts of all later ones cover, for an adoption or a rollback.
+/// Returns the slot's tasks that own a volume, newest first. An earlier task keeps a volume that
+/// all later tasks cover with their mounts, so that it can be adopted or used after a rollback.
 fn holders<'a>(state: &'a State, task: &'a Task) -> Vec<&'a Task> {
     let all = started(state, task);
     let keeps = |(index, task): &(usize, &Task)| {
@@ -123,7 +126,7 @@ fn holders<'a>(state: &'a State, task: &'a Task) -> Vec<&'a Task> {
     all.iter().copied().enumerate().filter(keeps).map(|(_, task)| task).collect()
 }
 
-/// The tasks of the place that have had a container, the newest first.
+/// Returns the slot's tasks that have had a container, newest first.
 fn started<'a>(state: &'a State, task: &'a Task) -> Vec<&'a Task> {
     if task.spec.lifecycle != Lifecycle::Compose {
         return Vec::new();

@@ -35,7 +35,7 @@ pub const fn operation(
     }
 }
 
-/// What the user calls the operation.
+/// Returns the operation's user-facing name.
 pub fn operation_name(volume: &Volume, operation: &Operation) -> &'static str {
     let earlier = volume.status.former.last().filter(|_| operation.step == Step::Activating);
     match operation.source {
@@ -52,7 +52,7 @@ pub fn operation_name(volume: &Volume, operation: &Operation) -> &'static str {
     }
 }
 
-/// Ends the volume's operation. With an error it is given up.
+/// Ends the volume's operation. If `error` is set, the operation is abandoned.
 pub fn end_operation(volume: &mut Volume, error: Option<String>, now: Timestamp) {
     let Some(Operation { id, source, started_at, stopped_at, .. }) = volume.status.operation.take()
     else {
@@ -63,16 +63,16 @@ pub fn end_operation(volume: &mut Volume, error: Option<String>, now: Timestamp)
         Some(Outcome { id, source, at: now, stopped_for, error, started_at: Some(started_at) });
 }
 
-/// The change of a volume in a state that may be weeks old. Its operation may have ended or been
-/// cancelled since, and its primary node may no longer be fenced, or no longer be the primary.
-/// Below its `level` 9 no node could say so.
+/// Returns the update for a volume after cluster recovery from a state that may be weeks old. Since
+/// then, its operation may have ended or been cancelled, and its primary node may no longer be
+/// fenced, or no longer be the primary. Below feature `level` 9, no node could report that.
 pub fn after_recovery(stored: &Volume, level: u32, now: Timestamp) -> Option<StoreAction> {
     let mut volume = stored.clone();
     if volume.status.operation.as_ref().is_some_and(|operation| operation.step < Step::Activating) {
         end_operation(&mut volume, Some("the cluster was recovered".to_owned()), now);
     }
     volume.status.is_failover_armed = false;
-    // Its preview is no longer being removed.
+    // Cancel the removal that was started for the volume's preview.
     if std::mem::take(&mut volume.status.is_discarded) {
         let status = &mut volume.status;
         status.awaits_data = false;
@@ -85,8 +85,8 @@ pub fn after_recovery(stored: &Volume, level: u32, now: Timestamp) -> Option<Sto
     (volume != *stored).then(|| update(volume))
 }
 
-/// Marks every copy from before `now` as useless, because the volume's data was replaced then. The
-/// new data has `epoch`.
+/// Marks every copy made before `now` as obsolete, because the volume's data was replaced at that
+/// time. The new data has `epoch`.
 pub fn forget_history(volume: &mut Volume, epoch: u64, now: Timestamp) {
     let status = &mut volume.status;
     status.history_first_epoch = epoch;
@@ -98,16 +98,16 @@ pub fn forget_history(volume: &mut Volume, epoch: u64, now: Timestamp) {
     }
 }
 
-/// Ends the backup that is wanted, if there is one.
+/// Marks the requested backup as failed, if there is one.
 pub fn fail_backup(backups: &mut Backups, reason: String, at: Timestamp) {
     if let Some(id) = backups.abandon() {
         backups.last_failure = Some(Failure { id, at, reason });
     }
 }
 
-/// Lets a volume whose copies end keep its snapshots, unless `policy` turns those off too.
-/// Otherwise its next move would make it a directory again, and its backups would begin to pause
-/// its tasks.
+/// Keeps snapshots enabled for a volume whose standby copies are turned off, unless `policy` turns
+/// snapshots off too. Otherwise its next move would turn it back into a plain directory, and its
+/// backups would start pausing its tasks.
 pub fn keep_snapshots(state: &State, volume: &Volume, policy: &mut VolumePolicy) {
     let ends_copies = volume.policy.copies.is_some() && policy.copies.is_none();
     if ends_copies
@@ -120,7 +120,7 @@ pub fn keep_snapshots(state: &State, volume: &Volume, policy: &mut VolumePolicy)
     }
 }
 
-/// Asks for a backup, in place of one that is running.
+/// Requests a backup, replacing any that is running.
 pub fn want_backup(backups: &mut Backups, id: OperationId, now: Timestamp) {
     fail_backup(backups, "a newer request has taken its place".to_owned(), now);
     backups.wanted = Some(id);
@@ -139,9 +139,9 @@ pub fn backed_up_with<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> 
     able.map(|other| &**other).collect()
 }
 
-/// When the volume's last good backup was asked for, so that it has all that was written before.
-/// Only a volume whose own schedule is due notes that time for its group. Once a later backup is
-/// asked for, only the end of this one is known.
+/// Returns when the volume's last successful backup was requested: that backup contains everything
+/// written earlier. In a group, only the volume whose own schedule was due records that time. Once
+/// a later backup has been requested, only this backup's end time is known.
 pub fn backup_as_of(state: &State, volume: &Volume) -> Option<Timestamp> {
     let ended_at = volume.status.backups.last_success.as_ref()?.at;
     let members = backed_up_with(state, volume).into_iter().chain([volume]);
@@ -149,7 +149,8 @@ pub fn backup_as_of(state: &State, volume: &Volume) -> Option<Timestamp> {
     Some(asked_at.min(ended_at))
 }
 
-/// Gives the volume a policy, and takes from its status what was true only of the old one.
+/// Sets the volume's policy, and clears the parts of its status that applied only to the old
+/// policy.
 pub fn set_policy(volume: &mut Volume, policy: VolumePolicy, is_by_deployer: bool, now: Timestamp) {
     volume.status.has_deployers_commands =
         super::commands::has_deployers(volume, &policy, is_by_deployer);
@@ -163,7 +164,7 @@ pub fn set_policy(volume: &mut Volume, policy: VolumePolicy, is_by_deployer: boo
         status.backups.change_repository(!status.history.known.is_empty(), now);
         fail_backup(&mut status.backups, "the volume's repository was changed".to_owned(), now);
     } else if before.map(|it| &it.schedule) != after.map(|it| &it.schedule) {
-        // The past times of a new schedule were not missed.
+        // A new schedule's past times don't count as missed backups.
         status.backups.handled_until = now;
     }
     // A successful restore test is valid only for the command and the repository that it used.
@@ -203,8 +204,8 @@ pub fn backup_obstacle(state: &State, volume: &Volume) -> Option<String> {
     }
 }
 
-/// Whether every backup must fail, because it begins with a command and no service is left whose
-/// task could run that.
+/// Whether every backup is bound to fail, because it starts with a command and no service is left
+/// whose task could run it.
 pub fn has_orphaned_command(state: &State, volume: &Volume) -> bool {
     volume.policy.backup.as_ref().is_some_and(|policy| policy.before.is_some())
         && state.volume_user(volume).is_none()

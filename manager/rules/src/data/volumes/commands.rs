@@ -1,8 +1,8 @@
-//! The commands of backups that a deployer has set. Pure.
+//! Decides whether backup commands set by a deployer may run. Does no I/O.
 //!
-//! They are stored with the volume, and so outlast the spec for which they were allowed. They must
-//! not run in a task to which an admin has since given more than a deployer may have, unless the
-//! spec of that task's service has them too.
+//! The commands are stored with the volume, so they outlive the spec for which they were allowed.
+//! They must not run in a task to which an admin has since given more privileges than a deployer
+//! may have, unless that task's service spec declares them too.
 
 use crate::access::{Later, is_confined};
 use shoal_model::Volume;
@@ -50,7 +50,8 @@ impl Hook {
     }
 }
 
-/// Whether a command of `policy` may be a deployer's, once that is the volume's policy.
+/// Whether a command in `policy` may have been set by a deployer, once `policy` is applied to the
+/// volume.
 pub(super) fn has_deployers(volume: &Volume, policy: &VolumePolicy, is_by_deployer: bool) -> bool {
     let mut set = Hook::ALL.into_iter().filter(|hook| hook.command(policy).is_some());
     set.any(|hook| {
@@ -67,7 +68,7 @@ pub fn is_declared_by_deployer(state: &State, volume: &Volume) -> bool {
         .any(|service| !service.spec.volumes.is_empty() && later.has_deployers_settings(service))
 }
 
-/// Checks that the commands around a backup may run.
+/// Checks that the pre-backup and post-backup commands may run.
 pub fn check_backup(state: &State, volume: &Volume) -> Result<(), HeldCommand> {
     check(state, volume, Hook::Before).and_then(|()| check(state, volume, Hook::After))
 }

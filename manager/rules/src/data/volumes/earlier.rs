@@ -1,7 +1,8 @@
-//! What the new volumes of a deployment do about the backups that have their names. Pure.
+//! Decides what a deployment's new volumes do about existing backups with the same name. Does no
+//! I/O.
 //!
-//! A new volume has a new id, and old backups are removed by id. So no choice here ever costs a
-//! backup.
+//! A new volume gets a new id, and old backups are deleted by volume id. So no decision here can
+//! cause a backup to be deleted.
 
 use super::choice::{Candidates, Criteria, short, time};
 use shoal_model::Timestamp;
@@ -15,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The most earlier volumes of one name that are shown.
 const SHOWN_MAX: usize = 10;
 
-/// What a repository has said about the name of a new volume.
+/// The result of looking up a new volume's name in a repository.
 #[derive(Clone, Copy)]
 pub(crate) struct Finding<'a> {
     pub(crate) name: &'a str,
@@ -57,8 +58,8 @@ pub(crate) fn offer<'a>(findings: &[Finding<'a>], now: Timestamp) -> BackupDecis
     decision
 }
 
-/// As [`offer`], for a request that can't restore anything itself. `empty` says how the volume can
-/// begin without data.
+/// Like [`offer`], for a request that can't restore anything itself. `empty` tells the user how to
+/// start the volume without data.
 pub(crate) fn offer_command<'a>(
     findings: &[Finding<'a>],
     empty: &str,
@@ -89,7 +90,7 @@ pub(crate) fn choose<'a>(
     let mut decision = BackupDecision::default();
     let named = |finding: &Finding<'_>| snapshots.iter().find(|start| finding.has(start)).cloned();
     let has_any = findings.iter().any(|finding| !finding.backups().is_empty());
-    // A snapshot that is named also decides for the volumes that were backed up with it.
+    // Specifying a snapshot also selects the backups of the volumes that were backed up with it.
     let mut ordered = findings.to_vec();
     ordered.sort_by_key(|finding| named(finding).is_none());
     for finding in &ordered {
@@ -139,8 +140,9 @@ fn split_warning(chosen: &BTreeMap<&str, &ListedBackup>) -> Option<String> {
 }
 
 impl<'a> BackupDecision<'a> {
-    /// Takes the best of the `ranked` backups whose instant the other volumes of its task have too,
-    /// with theirs. If there is none, it takes the best alone.
+    /// Selects the best of the `ranked` backups for which the task's other volumes have a
+    /// crash-consistent backup, together with those backups. If there is none, selects the best
+    /// backup alone.
     fn take(
         &mut self,
         name: &'a str,
@@ -198,8 +200,8 @@ impl<'a> Finding<'a> {
         format!("{}. A restore must name the right one, as in --restore={id}", self.describe())
     }
 
-    /// Names the last backup of each volume that has had the name. The newest of all may be of one
-    /// that was begun empty by mistake, or of a drill.
+    /// Describes the last backup of each volume that has had this name. The newest one overall may
+    /// come from a volume that was started empty by mistake, or from a recovery drill.
     fn describe(&self) -> String {
         let Self { name, location, .. } = self;
         if let Some(err) = self.error() {
@@ -211,7 +213,7 @@ impl<'a> Finding<'a> {
         let mut last = self.backups();
         last.sort_by_key(|backup| Reverse(backup.at));
         let mut seen = BTreeSet::new();
-        // The last backup without a caveat is shown behind a newer one that has one.
+        // If a newer backup has a caveat, the last backup without one is listed after it.
         last.retain(|backup| {
             !seen.contains(&(backup.volume_id, false))
                 && seen.insert((backup.volume_id, backup.caveat.is_some()))

@@ -18,17 +18,17 @@ use shoal_model::{Node, NodeId, OperationId, Timestamp, Volume};
 use shoal_store::State;
 use std::time::Duration;
 
-/// A failover of a volume, with all those that its tasks need on the same node.
+/// A failover of a volume, together with all other volumes that its tasks need on the same node.
 #[derive(Debug)]
 pub struct Failover<'a> {
     pub target: NodeId,
     pub parts: Vec<Part<'a>>,
-    /// What is wrong with the failover, in words for the user. Only `--force` makes a failover that
-    /// has any of these flaws.
+    /// The problems with this failover, worded for the user. A failover with any of them requires
+    /// `--force`.
     pub(crate) flaws: Vec<NoFailover>,
 }
 
-/// What one volume gets in a [`Failover`].
+/// One volume's part of a [`Failover`].
 #[derive(Debug)]
 pub struct Part<'a> {
     pub volume: &'a Volume,
@@ -110,7 +110,7 @@ pub enum NoFailover {
 }
 
 impl NoFailover {
-    /// Whether a standby lacks nothing but images, as after each release.
+    /// Whether a standby is only missing images, as happens after each release.
     pub fn awaits_images(&self) -> bool {
         match self {
             Self::NoUsableCopy { reasons } => reasons.iter().any(Self::awaits_images),
@@ -221,7 +221,7 @@ impl Failover<'_> {
         }
     }
 
-    /// The first volume that would go on with a damaged copy.
+    /// Returns the first volume that would fail over to a damaged copy.
     pub fn damaged(&self) -> Option<&Volume> {
         let copied = self.parts.iter().filter(|part| part.source == DataSource::Copy);
         copied
@@ -235,8 +235,8 @@ impl Failover<'_> {
     }
 }
 
-/// The whole copies in which no damage has been found, each with its node and time. Only these
-/// count as protection.
+/// Returns the complete copies with no known damage, each with its node and time. Only these count
+/// as protection.
 pub fn sound_copies(volume: &Volume) -> impl Iterator<Item = (NodeId, Timestamp)> {
     volume.whole_copies().filter(|(id, _)| !volume.status.damaged_copies.contains(id))
 }
@@ -305,17 +305,18 @@ fn part<'a>(
     Ok(Part { volume, source, snapshot: instant.map(|(snapshot, _)| snapshot), as_of })
 }
 
-/// Says that a volume without copies is in the way of those beside it, and what helps.
+/// Returns the error for a volume without copies that blocks the failover of its co-located
+/// volumes, with a suggested fix.
 pub fn lacks_copies(volume: &Volume) -> NoFailover {
     let name = &volume.name;
     NoFailover::NoCopies { name: name.clone() }
 }
 
-/// The newest snapshot that the node has of every volume in this one's group, and its time. `None`
-/// also for a volume that is alone.
+/// Returns the newest snapshot that the node has for every volume in this volume's consistency
+/// group, and its time. Also returns `None` for a volume that is in no group.
 ///
-/// A primary node sends the volumes of a group one after the other, so this is the newest snapshot
-/// of the last of them.
+/// A primary node sends a group's volumes one after the other, so this is the newest snapshot of
+/// the last volume sent.
 pub fn instant(state: &State, volume: &Volume, node_id: NodeId) -> Option<(u128, Timestamp)> {
     let others = Some(group::others(state, volume)).filter(|others| !others.is_empty())?;
     let copies = others.into_iter().chain([volume]).map(|member| member.whole_copy_on(node_id));
@@ -327,7 +328,8 @@ pub fn instant(state: &State, volume: &Volume, node_id: NodeId) -> Option<(u128,
     Some((snapshot, as_of))
 }
 
-/// Checks that the failover leaves no volume behind, and takes each group at one instant.
+/// Checks that the failover leaves no volume behind, and that each consistency group is
+/// crash-consistent.
 pub(crate) fn check_whole(state: &State, failover: &Failover<'_>) -> Result<(), NoFailover> {
     if let Some(flaw) = failover.flaws.first() {
         return Err(flaw.clone());
@@ -401,7 +403,7 @@ pub fn with_outcome(state: &State, volume: &Volume, now: Timestamp) -> Volume {
     shown
 }
 
-/// The failover to this node, if it needs nobody's consent at the time `due`.
+/// Returns the failover to this node, if it would need no confirmation at the time `due`.
 fn unattended<'a>(
     state: &'a State,
     volume: &'a Volume,
@@ -476,7 +478,8 @@ fn fence_wait(state: &State, volume: &Volume) -> Result<Duration, NoFailover> {
     waits.max().ok_or(NoFailover::NoTask)
 }
 
-/// Only a leader fails over, and there is none without a majority of the managers.
+/// Checks that the managers keep their quorum. Only a leader can fail over, and there is no leader
+/// without a majority of the managers.
 fn check_quorum(state: &State, holder: &Node) -> Result<(), NoFailover> {
     let managers = state.nodes_in_raft().count();
     let left = state.nodes_in_raft().filter(|node| node.id != holder.id && !node.is_down()).count();

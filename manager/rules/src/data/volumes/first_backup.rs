@@ -1,7 +1,8 @@
-//! When a volume gets the first of the backups that a service declares. Pure.
+//! Decides when a volume gets its first backup, for backups that a service declares. Does no I/O.
 //!
-//! A database that is still creating its files can't start from a copy of them, so that backup
-//! waits until the service has settled. A command that turns backups on asks for the first itself.
+//! A database can't start from a copy made while it was still creating its files, so the first
+//! backup waits until the service has finished starting. When backups are enabled by a command,
+//! that command requests the first backup itself.
 
 use super::schedule::RETRY_MAX;
 use crate::task::in_rotation;
@@ -11,19 +12,20 @@ use shoal_model::{Task, TaskState, Timestamp, Volume};
 use shoal_store::State;
 use std::time::Duration;
 
-/// A task that has shown that it works has settled after this time. A first backup that fails is
-/// tried again as soon.
+/// A task that has shown that it works counts as fully started after this time. This is also the
+/// retry delay for a failed first backup.
 const WAIT_MIN: Duration = Duration::from_secs(3);
-/// A task with neither a port nor a health check has settled after this time.
+/// A task with neither a port nor a health check counts as fully started after this time.
 const BLIND_WAIT: Duration = Duration::from_secs(60);
-/// After this time a doubtful backup is better than none.
+/// Maximum wait for the first backup. After this time, a possibly unusable backup is better than
+/// none.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 /// For this long, an empty first backup is repeated if the task has filled the volume meanwhile.
 const FILLING_MAX: Duration = Duration::from_secs(600);
 /// The disk space that an empty volume can take for its directories.
 const EMPTY_BYTES_MAX: u64 = 64 << 10;
 
-/// The warning of a backup that could wait no longer.
+/// The warning attached to a backup that was made because the maximum wait had expired.
 pub const UNSETTLED: &str = "the volume's service had not finished starting, so it may not start \
                              from this backup; another is made as soon as it has";
 
@@ -39,7 +41,7 @@ pub fn due_at(state: &State, volume: &Volume, settled_at: Option<Timestamp>) -> 
         return None;
     }
     let backups = &volume.status.backups;
-    // Until the first backup, this is the time at which the volume has got its schedule.
+    // Until the first backup, this is the time at which the volume's schedule was set.
     let since = backups.first_tried_at.unwrap_or(backups.handled_until);
     let latest = since.plus(WAIT_MAX);
     let ready_at = settled_at.map_or(latest, |at| at.min(latest));
@@ -57,8 +59,9 @@ pub fn due_at(state: &State, volume: &Volume, settled_at: Option<Timestamp>) -> 
     }
 }
 
-/// When the volume's data is worth a backup, if its tasks go on as they are. `None`: they are still
-/// starting, or a command needs one. `listening` is the primary node's report.
+/// Returns when the volume's data will be ready for a backup, if its tasks keep running as they
+/// are. Returns `None` if they are still starting, or if a backup command needs a task. `listening`
+/// is the primary node's report.
 pub fn settled_at(state: &State, volume: &Volume, listening: Listening) -> Option<Timestamp> {
     // A deployment may still have a migration to run.
     let stack = volume.stack().and_then(|name| state.stack_by_name(name));
@@ -85,7 +88,8 @@ pub fn settled_at(state: &State, volume: &Volume, listening: Listening) -> Optio
     times.into_iter().max().or((!needs_task).then(|| volume.meta.created_at.plus(WAIT_MIN)))
 }
 
-/// Whether older backups of the volume's name, which its first backup finds, are news to the user.
+/// Whether the volume started empty without the user choosing that. If so, the user may not know
+/// about older backups with its name, which its first backup finds.
 pub fn has_begun_empty_unasked(state: &State, volume: &Volume) -> bool {
     let stack = volume.stack().and_then(|name| state.stack_by_name(name));
     let was_chosen = stack.is_some_and(|stack| {

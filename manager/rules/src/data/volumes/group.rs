@@ -28,7 +28,7 @@ pub fn others<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     found.into_values().collect()
 }
 
-/// The volumes that the writers of this one write.
+/// Returns the volumes written by the tasks that write this volume.
 fn neighbours<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     let claimants = state.volume_claimants(volume);
     if claimants.is_empty() {

@@ -10,12 +10,14 @@ use shoal_model::{Cluster, Node, NodeId, Timestamp, Volume};
 use shoal_store::State;
 use std::time::Duration;
 
-/// An original that still runs has finished a backup this long after it was due. Its clone then
-/// finds a snapshot that it does not remember, which holds it back from there on.
+/// How long after its due time a backup by the original machine has finished, if the original is
+/// still running. Its clone then finds an unknown snapshot, which keeps the clone from deleting
+/// backups from then on.
 const ORIGINAL_WAIT: Duration = Duration::from_secs(24 * 3600);
 
-/// Why no backup of the volume may be removed, or without one, no backup of the cluster's state.
-/// The node that makes a backup adds what it finds in the repository.
+/// Returns why no backup of the volume may be deleted. If `volume` is `None`, this applies to
+/// backups of the cluster's state. The node that makes a backup adds further reasons from what it
+/// finds in the repository.
 pub fn hold(state: &State, volume: Option<&Volume>) -> Option<Hold> {
     let cluster = state.cluster()?;
     if let Some(at) = cluster.spec.restored_at() {
@@ -43,13 +45,14 @@ fn last_move(state: &State, volume: Option<&Volume>) -> Option<Timestamp> {
     holders(state, volume).filter_map(|node| moved_at(state, node.id)).max()
 }
 
-/// The nodes that have the volume, or without one, the cluster's state.
+/// Returns the nodes that store the volume or, if `volume` is `None`, the cluster's state.
 fn holders<'a>(state: &'a State, volume: Option<&'a Volume>) -> impl Iterator<Item = &'a Node> {
     let all = state.nodes().map(|node| &**node);
     all.filter(move |node| volume.map_or(node.manager.is_some(), |it| it.node_id == node.id))
 }
 
-/// Whether an original may yet show itself in the repository, with the backup that is `due` first.
+/// Whether the original machine, if it is still running, may yet reveal itself by writing the next
+/// `due` backup to the repository.
 fn awaits_original(backups: &Backups, moved_at: Timestamp, due: Option<Timestamp>) -> bool {
     let until = due.unwrap_or(moved_at).plus(ORIGINAL_WAIT);
     backups.accepted_move != Some(moved_at)
@@ -57,7 +60,8 @@ fn awaits_original(backups: &Backups, moved_at: Timestamp, due: Option<Timestamp
         && backups.last_success.as_ref().is_none_or(|last| last.at < until)
 }
 
-/// Takes a repository as it is now. A restored cluster becomes the real one instead.
+/// Accepts a repository's current content. For a restored cluster, this instead marks the cluster
+/// as production.
 pub fn accept(
     state: &State,
     request: &AcceptBackups,
@@ -90,16 +94,16 @@ pub fn accept(
     Ok(actions)
 }
 
-/// Accepts all snapshots up to now, or up to the newest unknown one if that is later, because its
-/// maker's clock may have been ahead.
+/// Accepts all snapshots up to now, or up to the newest unknown snapshot if that is later, because
+/// the clock of the node that made it may have been ahead.
 fn accept_all(backups: &mut Backups, now: Timestamp) {
     backups.overlooked = None;
     let catalog = backups.catalog_mut();
     catalog.accept(catalog.inventory.unremembered().map_or(now, |found| found.newest_at.max(now)));
 }
 
-/// Takes over what the lost cluster has made. A backup from after the restore shows that it is not
-/// lost, and stays unknown.
+/// Accepts the backups that the lost cluster made before the restore. A later backup shows that the
+/// original cluster is still running, so it remains unknown.
 fn inherit(backups: &mut Backups, restored_at: Timestamp) {
     let catalog = backups.catalog_mut();
     catalog.accept(restored_at);

@@ -1,8 +1,8 @@
 //! Compares the records of volumes with the generation markers that nodes have found on their
 //! disks.
 //!
-//! A marker is only what a node reports, and the node may lie. So it delays tasks only right after
-//! a recovery of the cluster, and never causes data to move.
+//! A marker is only what a node reports, and the node may lie. So a marker delays tasks only right
+//! after a cluster recovery, and never causes data to move.
 
 use crate::arguments;
 use shoal_model::cluster::level;
@@ -13,7 +13,7 @@ use shoal_store::State;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-/// The most stray data that is kept of one node.
+/// Maximum number of stray data entries stored per node.
 const STRAYS_MAX: usize = 256;
 
 /// Whether a volume's record accounts for this data on the node.
@@ -47,8 +47,8 @@ pub fn epoch_of(volume: &Volume, found: &FoundData) -> Option<u64> {
     found.marker.filter(|(id, _)| *id == volume.id).map(|(_, epoch)| epoch)
 }
 
-/// The data that contradicts the volume's record, the newest first. It is of the record's epoch or
-/// a later one, or it has taken the volume's place on the primary node.
+/// Returns the data that contradicts the volume's record, newest first. Such data either has the
+/// record's epoch or a later one, or has replaced the volume on the primary node.
 pub fn conflicts<'a>(state: &'a State, volume: &Volume) -> Vec<(&'a Node, &'a FoundData)> {
     let contradicts = |node: &Node, found: &FoundData| match epoch_of(volume, found) {
         Some(epoch) => epoch >= volume.epoch,
@@ -81,8 +81,9 @@ pub(crate) fn next_epoch(state: &State, volume: &Volume) -> Option<u64> {
 
 /// The epoch with which a recovered record is trusted again. `None` if it still can't be trusted.
 ///
-/// The primary node may have a later epoch than the record, as after a conversion. That is no
-/// conflict, if it is the newest of all: the tasks get the same data that they have now.
+/// The primary node may have a later epoch than the record, for example after a conversion. That is
+/// not a conflict if it is the newest epoch anywhere, because the tasks keep the data that they
+/// have now.
 pub fn confirmed_epoch(state: &State, volume: &Volume) -> Option<u64> {
     if volume.status.doubt != Some(Doubt::Recovered) || awaited(state).next().is_some() {
         return None;
@@ -93,7 +94,7 @@ pub fn confirmed_epoch(state: &State, volume: &Volume) -> Option<u64> {
     older.iter().all(|(_, found)| epoch_of(volume, found) < Some(epoch)).then_some(epoch)
 }
 
-/// What is doubtful about a volume, in words for the user.
+/// A user-facing description of why a volume's record may be wrong.
 pub struct Warning {
     pub reason: String,
     pub fix: String,
@@ -207,11 +208,11 @@ pub fn standstill(state: &State, node_id: NodeId) -> Standstill {
     }
 }
 
-/// Takes in all that a node has `found`. Its first report after a recovery also brings back the
-/// records of volumes that are newer than the backup, so that no task starts with an empty one in
-/// their place.
+/// Processes everything that a node has `found` on its disk. The node's first report after a
+/// recovery also recreates the records of volumes that are newer than the backup, so that no task
+/// starts with an empty volume instead.
 ///
-/// `created` has the volumes that other reports of the same pass bring back.
+/// `created` holds the volumes that other reports in the same pass have recreated.
 pub fn take_report(
     state: &State,
     node: &Node,
@@ -220,7 +221,7 @@ pub fn take_report(
 ) -> Vec<StoreAction> {
     let mut strays: Vec<_> =
         found.iter().filter(|found| !is_on_record(state, node.id, found)).cloned().collect();
-    // What is in use matters most, and then what is newest.
+    // Sort data that is in use first, and then by newest epoch.
     strays.sort_by_key(|found| (found.is_retained, Reverse(found.marker.map(|(_, epoch)| epoch))));
     strays.truncate(STRAYS_MAX);
     let mut actions = Vec::new();

@@ -1,26 +1,27 @@
 //! The rules about volumes, which the leader's loop and the control API share.
 //!
-//! * `changes`: the changes of a volume that both of those make.
-//! * `commands`: where the commands that a deployer has given to backups may run.
+//! * `changes`: the volume changes that both the loop and the API make.
+//! * `commands`: where backup commands set by a deployer may run.
 //! * `group`: consistency groups, whose volumes must be captured together.
 //! * `failover`: what a failover would do, and whether the leader may make it.
 //! * `standby_images`: the images that a standby needs for a failover.
 //! * `protection`: what the specs of services do to a volume's settings.
 //! * `writers`, `nested`: second writers, and an image's anonymous volumes inside named ones.
-//! * `review`: the warnings of these three about a new spec.
+//! * `review`: the warnings about a new spec from `protection`, `writers` and `nested`.
 //! * `anonymous`: the volumes without a name that a slot keeps from one task to the next.
 //! * `mount_changes`: the data that a service would lack after a change of its mounts.
-//! * `namesakes`: the volumes that two stacks would share because their names nest.
+//! * `namesakes`: the volumes that two stacks would share because one stack's name extends the
+//!   other's.
 //! * `placement`: which nodes can have a volume.
-//! * `choice`, `restore`, `restore_target`: which backups a restore takes, and where it goes.
-//! * `earlier`: what a new volume does about the backups that have its name.
+//! * `choice`, `restore`, `restore_target`: which backups a restore uses, and on which node.
+//! * `earlier`: what a new volume does about existing backups with the same name.
 //! * `schedule`, `first_backup`: when a backup is due.
 //! * `hold`: when the deletion of backups is suspended.
 //! * `restore_test`: what a restore test consists of, and which node runs it.
 //! * `markers`: conflicts between the generation markers on the disks and the cluster's records.
 //! * `revert`: what happens to a standby copy that is newer than the primary node's data.
-//! * `stranded`: what it means for data that its node is down.
-//! * `orders`: what a node is told.
+//! * `stranded`: the consequences for data whose node is down.
+//! * `orders`: the instructions sent to each node.
 
 pub mod anonymous;
 pub mod changes;

@@ -1,6 +1,6 @@
-//! Volumes that two stacks would share only because their names nest: `eu_data` of `shop` and
-//! `data` of `shop_eu` are both `shop_eu_data`. Whichever stack comes later is refused, also for an
-//! admin, who can't see what a job will mount. Pure.
+//! Detects volumes that two stacks would share only because one stack's name extends the other's:
+//! `eu_data` in `shop` and `data` in `shop_eu` are both `shop_eu_data`. Whichever stack comes later
+//! is refused, even for an admin, who can't see what a job will mount. Does no I/O.
 
 use crate::Failure;
 use shoal_model::access::allowance::Allowed;
@@ -11,7 +11,7 @@ use shoal_model::spec::MountKind;
 use shoal_model::{Service, ServiceSpec, is_named_after};
 use shoal_store::State;
 
-/// What is known of a volume's name before there is a task.
+/// The known part of a volume's name, before a task fills in its placeholders.
 #[derive(PartialEq, Eq)]
 struct Name {
     /// All before the first placeholder.
@@ -32,7 +32,7 @@ struct Rival<'a> {
 /// with its own.
 ///
 /// # Errors
-/// It would, and the stack with the shorter name is not allowed that volume.
+/// The volume would be shared, and the stack with the shorter name has no exception for it.
 pub(crate) fn check(state: &State, stack: Option<&str>, spec: &ServiceSpec) -> Result<(), Failure> {
     // Below feature level `V0_2` there are neither deployers nor exceptions.
     let Some(stack) = stack.filter(|_| state.feature_level() >= level::V0_2) else { return Ok(()) };
@@ -43,7 +43,8 @@ pub(crate) fn check(state: &State, stack: Option<&str>, spec: &ServiceSpec) -> R
     for mount in &spec.task.container.mounts {
         let MountKind::Volume { name, labels, .. } = &mount.kind else { continue };
         let name = Name::of(name, spec);
-        // Only a volume that the stack's file declares has this label. Any other was named in full.
+        // Only a volume that the stack's file declares has this label. Any other volume was
+        // specified by its full name.
         let is_named_in_full = !labels.contains_key(STACK_LABEL);
         let clash = rivals.iter().find_map(|rival| {
             let is_shorter = stack.len() < rival.stack.len();
@@ -94,8 +95,8 @@ fn rivals<'a>(state: &'a State, stack: &str) -> Vec<Rival<'a>> {
     found
 }
 
-/// Whether the stack gains nothing by the name, because it mounts that already or owns all such
-/// volumes.
+/// Whether the name gives the stack no new access, because the stack already mounts it or owns all
+/// such volumes.
 fn has_already(state: &State, stack: &str, name: &Name) -> bool {
     let mut namesakes = state
         .volumes()
@@ -119,7 +120,7 @@ impl Name {
         Self { start, rest }
     }
 
-    /// The more fully known of the two names, if both can stand for the same volume.
+    /// Returns the more specific of the two names, if both can refer to the same volume.
     fn common<'a>(&'a self, other: &'a Self) -> Option<&'a Self> {
         let known = |name: &Self| (name.start.len(), name.rest.is_empty());
         let (less, more) = if known(self) < known(other) { (self, other) } else { (other, self) };

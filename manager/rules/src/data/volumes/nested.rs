@@ -1,6 +1,6 @@
-//! Anonymous volumes that an image puts inside a named volume. The user believes that the data
-//! there is backed up, copied and moved, and it is not. Only the task's node knows the image, so
-//! this goes by what it reports. Pure.
+//! Detects anonymous volumes that an image creates inside a named volume. The user believes that
+//! the data there is backed up, copied and moved, but it is not. Only the task's node knows the
+//! image, so this relies on the node's report. Does no I/O.
 
 use shoal_model::monitoring::sentence::Sentence;
 use shoal_model::sentence;
@@ -54,7 +54,7 @@ pub(crate) fn update_warning(state: &State, spec: &ServiceSpec) -> Option<String
 }
 
 impl Nested<'_> {
-    /// One line. The path is the node's word, and so follows the colon.
+    /// Returns a one-line reason. The path is reported by the node, so it goes after the colon.
     pub fn reason(&self) -> Sentence {
         let loss = match self.task.spec.lifecycle {
             Lifecycle::Swarm => ", and which each new container gets empty",
@@ -70,13 +70,14 @@ impl Nested<'_> {
         )
     }
 
-    /// The steps that bring the data into the named volume.
+    /// Returns the steps for moving the data into the named volume.
     pub fn way_out(&self, state: &State) -> String {
         let Self { task, anonymous: NestedVolume { target, name }, volume, .. } = self;
         let service = &task.service_name;
         let image = &task.spec.container.image;
         let place = self.place.display().to_string();
-        // People paste these into a shell, and the image has chosen the path.
+        // People paste these commands into a shell, and the path comes from the image, so it is
+        // untrusted.
         let is_plain = |text: &str| {
             text.chars().all(|letter| letter.is_ascii_alphanumeric() || "/._-".contains(letter))
         };

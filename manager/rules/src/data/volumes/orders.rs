@@ -1,5 +1,5 @@
-//! What a node is told about volumes. Credentials go only to the node that needs them, and only for
-//! that long.
+//! The volume instructions sent to each node. Credentials are sent only to the node that needs
+//! them, and only while it does.
 
 use super::hold::{hold, moved_at};
 use super::{commands, restore_test, standby_images};
@@ -11,14 +11,15 @@ use shoal_model::{NodeId, Volume};
 use shoal_store::State;
 use std::collections::BTreeSet;
 
-/// The node's orders for all volumes that concern it.
+/// Returns the node's instructions for all volumes that concern it.
 pub fn orders(state: &State, node_id: NodeId) -> VolumeOrders {
     let local = state.volumes_concerning(node_id).filter(|volume| volume.has_local_data());
     let volumes = local.map(|volume| order(state, volume, node_id)).collect();
     VolumeOrders { version: state.version(), volumes }
 }
 
-/// The primary node and the guests (the other nodes that get orders about the volume).
+/// Returns the primary node and the guests (the other nodes that receive instructions about the
+/// volume).
 pub fn parties(volume: &Volume) -> BTreeSet<NodeId> {
     let mut all = volume.guests();
     all.insert(volume.node_id);
@@ -48,13 +49,14 @@ fn order(state: &State, volume: &Volume, node_id: NodeId) -> VolumeOrder {
     let mut sent = Volume { declared: VolumePolicy::default(), ..volume.clone() };
     sent.policy.backup.take_if(|_| volume.node_id != node_id);
     sent.status.backups.wanted.take_if(|_| commands::check_backup(state, volume).is_err());
-    // The history and the restore tests are not sent: only the leader needs them, and the reason of
-    // a failure may quote the command's output.
+    // The history and the restore tests are not sent: only the leader needs them, and a failure
+    // reason may contain the command's output.
     sent.status.history = Default::default();
     sent.status.restore_tests = Default::default();
     sent.status.backups.catalog.take_if(|_| written.or(checked).is_none());
     let backup_hold = written.or(checked).and_then(|_| hold(state, Some(volume)));
-    // An older node knows no hold, but it removes nothing without a retention.
+    // An older node does not support suspending deletions, but it deletes nothing if it has no
+    // retention policy.
     if let Some(policy) = &mut sent.policy.backup
         && backup_hold.is_some()
         && state.feature_level() < level::V0_3
@@ -93,7 +95,8 @@ fn repository_in_use(volume: &Volume) -> Option<&Repository> {
     volume.status.backups.wanted.and(volume.policy.backup.as_ref()).map(|it| &it.repository)
 }
 
-/// Whether no other backup to this location has begun earlier. A directory is locked by its node.
+/// Whether no other backup to this location started earlier. For a directory, its node does the
+/// locking.
 fn is_first_at(state: &State, volume: &Volume, location: &str) -> bool {
     let turn = |volume: &Volume| (volume.status.backups.handled_until, volume.id);
     let is_before = |other: &Volume| {

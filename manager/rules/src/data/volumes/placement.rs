@@ -11,10 +11,10 @@ use shoal_model::{Node, NodeId, Volume};
 use shoal_store::{Misfit, State, check_relation, check_space, slot_of};
 use std::collections::BTreeSet;
 
-/// The most volumes that go together.
+/// Maximum number of volumes that must stay on one node together.
 const COMPANIONS_MAX: usize = 64;
 
-/// The most reasons against nodes that one text gives.
+/// Maximum number of reasons for rejecting nodes in one message.
 pub(super) const REASONS_MAX: usize = 3;
 
 /// Why a node can't take a volume, a copy of it, or the restore test of its backup.
@@ -238,8 +238,8 @@ pub fn check_tasks(state: &State, volume: &Volume, node: &Node) -> Result<(), Un
     })
 }
 
-/// Checks that the volume's tasks would break no rule of `--apart` on the node. Once their data is
-/// there, no rule stops them.
+/// Checks that the volume's tasks would violate no `--apart` rule on the node. Once their data is
+/// there, such a rule no longer stops them.
 pub(crate) fn check_apart(state: &State, volume: &Volume, node: &Node) -> Result<(), UnfitNode> {
     for (service, task) in state.volume_claimants(volume) {
         for rule in state
@@ -257,8 +257,8 @@ pub(crate) fn check_apart(state: &State, volume: &Volume, node: &Node) -> Result
     Ok(())
 }
 
-/// The other volumes that must be on the same node as this one, because tasks mount them together,
-/// or services that share a node do.
+/// Returns the other volumes that must be on the same node as this one, because they are mounted by
+/// the same tasks or by co-located services.
 pub fn companions<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     let mut groups = Groups::new(state);
     let mut beside = |volume: &Volume| {
@@ -281,8 +281,8 @@ pub fn companions<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     found
 }
 
-/// The other volumes that share this one's fate: its [`companions`], and its group, which outlives
-/// the services.
+/// Returns the other volumes that must be handled together with this one: its [`companions`], and
+/// its consistency group, which outlives the services.
 pub fn mates<'a>(state: &'a State, volume: &Volume) -> Vec<&'a Volume> {
     let mut all = companions(state, volume);
     all.extend(super::group::others(state, volume));
@@ -315,14 +315,14 @@ pub fn lacks_programs(volume: &Volume, source: &DataSource, node: &Node) -> bool
         .any(|repository| lacking_package(node, &repository.location).is_some())
 }
 
-/// Orders nodes by how well they suit more data: the least is the best.
+/// Returns a sort key for how suitable a node is for more data. Lower is better.
 pub fn rank(state: &State, companions: &[&Volume], node: &Node) -> impl Ord + use<> {
     let company = company(companions, node.id);
     let load = state.volumes_concerning(node.id).count();
     (std::cmp::Reverse(company), node.disk_shortage().is_some(), load, node.id)
 }
 
-/// The first few of the reasons that speak against nodes, as one text.
+/// Summarises the first few reasons why nodes were rejected.
 pub fn summary(reasons: impl Iterator<Item: ToString>) -> String {
     let first: Vec<_> = reasons.take(REASONS_MAX).map(|reason| reason.to_string()).collect();
     if first.is_empty() { "add a node".to_owned() } else { first.join("; ") }

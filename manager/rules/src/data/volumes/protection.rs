@@ -1,6 +1,6 @@
-//! The settings that protect a volume, such as backups and copies, belong to the volume. A spec can
-//! add to it or change it, but only an explicit "off" ends any of it, and a rollback leaves it
-//! alone. Pure.
+//! A volume's protection settings, such as backups and copies, belong to the volume. A spec can add
+//! or change them, but only an explicit "off" disables one, and a rollback leaves them unchanged.
+//! Does no I/O.
 
 use shoal_model::messages::netstate::STACK_LABEL;
 use shoal_model::volume::{Protection, Snapshots, VolumePolicy, declaration};
@@ -8,8 +8,8 @@ use shoal_model::{Service, ServiceSpec, Volume};
 use shoal_store::State;
 use std::collections::BTreeMap;
 
-/// What the volume's services declare together. `None`: none of them says anything, or has just
-/// stopped to.
+/// Returns the combined declarations of the volume's services. Returns `None` if none of them
+/// declares anything or has just removed a declaration.
 pub fn declared(state: &State, volume: &Volume) -> Option<VolumePolicy> {
     let name = &volume.name;
     let claimants = state.volume_claimants(volume);
@@ -33,7 +33,7 @@ pub fn declared(state: &State, volume: &Volume) -> Option<VolumePolicy> {
     (is_withdrawn || !all.is_empty()).then(|| merged(&all))
 }
 
-/// Each part comes from the first declaration that has it.
+/// Merges declarations. Each setting comes from the first declaration that has it.
 fn merged(declarations: &[&VolumePolicy]) -> VolumePolicy {
     let off = declarations.iter().flat_map(|declared| &declared.off).copied().collect();
     let mut settings = declarations.iter().map(|declared| declared.snapshots);
@@ -47,8 +47,9 @@ fn merged(declarations: &[&VolumePolicy]) -> VolumePolicy {
     merged
 }
 
-/// A volume's `policy` after its declaration has changed from `before` to `now`. Only what has
-/// changed takes effect, so that deploying the same file again undoes no command.
+/// Returns a volume's `policy` after its declaration has changed from `before` to `now`. Only the
+/// changed settings take effect, so that redeploying the same file does not undo changes made by
+/// commands.
 pub fn followed(policy: &VolumePolicy, before: &VolumePolicy, now: &VolumePolicy) -> VolumePolicy {
     let mut next = policy.clone();
     for part in Protection::ALL {
@@ -80,9 +81,9 @@ fn differs(part: Protection, before: &VolumePolicy, now: &VolumePolicy) -> bool 
     changed != *before
 }
 
-/// The spec with which a service returns to its earlier spec `old`. It keeps the present
-/// declarations: older ones may turn something off, keep fewer backups, or name a repository that
-/// is gone. Only an "off" of the present spec is undone.
+/// Returns the spec to use when rolling a service back to its earlier spec `old`. It keeps the
+/// current volume declarations, because older ones may turn something off, keep fewer backups, or
+/// refer to a repository that no longer exists. Only an "off" in the current spec is reverted.
 pub(crate) fn for_rollback(state: &State, old: &ServiceSpec) -> ServiceSpec {
     let present = state.service_by_name(&old.name).map(|service| &service.spec);
     let nothing = VolumePolicy::default();
@@ -103,7 +104,7 @@ pub(crate) fn for_rollback(state: &State, old: &ServiceSpec) -> ServiceSpec {
     ServiceSpec { volumes, ..old.clone() }
 }
 
-/// `present`, with the parts of `then` that it turns off.
+/// Returns `present`, with each setting that it turns off taken from `then` instead.
 fn turned_on(present: &VolumePolicy, then: &VolumePolicy) -> VolumePolicy {
     let mut next = present.clone();
     for part in present.off.iter().filter(|part| part.is_in(then)) {
@@ -127,7 +128,8 @@ pub(crate) fn rollback_warnings(state: &State, old: &ServiceSpec) -> Vec<String>
     differing.map(warning).collect()
 }
 
-/// Says where the volumes of a service will differ from its new `spec`, and what they lose by it.
+/// Warns where a service's volumes will differ from its new `spec`, and what protection they lose
+/// as a result.
 pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let nothing = VolumePolicy::default();
     let mut warnings = Vec::new();
@@ -159,8 +161,8 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     warnings
 }
 
-/// Names the backup settings in which a volume will still differ from `spec`. A command has changed
-/// them, and deploying the same file again undoes no command.
+/// Lists the backup settings in which a volume will still differ from `spec`. They were changed by
+/// a command, and redeploying the same file does not undo that.
 pub fn differences(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let difference = |volume: &Volume| {
         let declared = spec.volumes.get(mount_name(spec, volume)?)?;
@@ -193,7 +195,7 @@ pub fn differences(state: &State, spec: &ServiceSpec) -> Vec<String> {
     state.volumes().filter_map(|volume| difference(volume)).collect()
 }
 
-/// What it costs to give a volume that exists its first snapshots or copies.
+/// Warns about the cost of enabling snapshots or copies on an existing volume for the first time.
 fn conversion_warning(name: &str, before: &VolumePolicy, next: &VolumePolicy) -> Option<String> {
     let capacity = if next.image_size_bytes().is_some() {
         ". It then takes 2.5 times its `size` on its node and on each node with a copy, unless Shoal's data is on btrfs there"
@@ -234,8 +236,8 @@ pub(crate) fn mount_name<'a>(spec: &'a ServiceSpec, volume: &Volume) -> Option<&
     spec.task.named_volumes().find(|name| *name == volume.name || fills(name))
 }
 
-/// The `chosen` parts in words, and how a stack turns the first of them off. `None` if there is no
-/// such part.
+/// Describes the `chosen` settings, and how a stack turns the first of them off. Returns `None` if
+/// there are none.
 fn listed(chosen: impl Fn(Protection) -> bool) -> Option<(String, &'static str)> {
     let parts = Protection::ALL.iter().copied().filter(|part| chosen(*part));
     let (names, keys): (Vec<_>, Vec<_>) = parts.map(words).unzip();

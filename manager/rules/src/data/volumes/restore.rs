@@ -20,14 +20,14 @@ pub struct Planner<'a> {
     pub now: Timestamp,
 }
 
-/// A volume that the cluster has, or the name of one that it is to get.
+/// An existing volume, or the name of a volume to be created.
 #[derive(Debug, Clone, Copy)]
 pub struct Member<'a> {
     pub name: &'a str,
     pub volume: Option<&'a Volume>,
 }
 
-/// Volumes that are restored onto one node, and switch together.
+/// Volumes that are restored onto one node, and switch to the restored data together.
 #[derive(Debug)]
 pub struct Plan<'a> {
     /// The first is the one that was asked for.
@@ -60,7 +60,7 @@ struct Fellow<'a> {
     candidates: Candidates<'a>,
 }
 
-/// A volume of a group has no backup that belongs with the backup `id` of another.
+/// A volume in a group has no backup that is crash-consistent with another volume's backup `id`.
 #[derive(Debug, thiserror::Error)]
 #[error("`{name}` has no backup from the same instant as {id} of {}", time(*.at))]
 struct IncompleteInstant {
@@ -70,8 +70,8 @@ struct IncompleteInstant {
 }
 
 impl<'a> Fellow<'a> {
-    /// This volume's part in a restore of the same instant as `entry`. `None` if it has no matching
-    /// backup.
+    /// Returns this volume's part in a restore that is crash-consistent with `entry`, or `None` if
+    /// it has no matching backup.
     fn beside(&self, entry: &Evaluated<'_>, criteria: &Criteria<'_>) -> Option<Part<'a>> {
         let backup = self.candidates.beside(entry, criteria)?.backup;
         Some(Part { member: self.member, repository: self.repository, backup })
@@ -126,8 +126,8 @@ impl<'a> Planner<'a> {
         Ok(members)
     }
 
-    /// Restores the volume with the others of its group, from the newest instant that has all of
-    /// them.
+    /// Restores the volume together with the rest of its group, from the newest crash-consistent
+    /// set of backups that includes all of them.
     pub fn group(&self, member: Member<'a>) -> Result<Plan<'a>, Obstacle> {
         let ranked = self.ranked(member)?;
         let Some(best) = ranked.first() else { return Err(no_backup()) };
@@ -221,8 +221,8 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// The other volumes of the group. Until a task has used the volume, its backup and the
-    /// services' specs name them.
+    /// Returns the other volumes in the group. Until a task has used the volume, they are
+    /// determined from its backup and the services' specs.
     fn others(&self, member: Member<'a>, backup: &'a ListedBackup) -> Vec<Member<'a>> {
         let known = member.volume.map(|volume| group::others(self.state, volume));
         let mut others: Vec<_> = known.into_iter().flatten().map(Member::of).collect();
@@ -264,8 +264,9 @@ impl<'a> Planner<'a> {
         others: &[Member<'a>],
     ) -> Result<Vec<Fellow<'a>>, Obstacle> {
         let asked = &self.request.repository;
-        // A repository that is named in place of the volume's own stands in for it in the whole
-        // group, and for any other whose volume has backups there too.
+        // If the request specifies a repository other than the volume's own, it replaces that one
+        // for the whole group. It also replaces any other volume's repository, if that volume has
+        // backups in the specified one too.
         let is_replaced = |own: &Repository| {
             let places = [Some(asked), own_repository(member)];
             places.into_iter().flatten().any(|place| is_same_place(&place.location, &own.location))
@@ -308,8 +309,8 @@ impl<'a> Planner<'a> {
         Ok(fellows)
     }
 
-    /// The plan for the first of the `ranked` backups whose instant has all fellows, or what the
-    /// best one lacks.
+    /// Returns the plan for the first of the `ranked` backups for which all other volumes in the
+    /// group have a matching backup, or else what the best one lacks.
     fn whole(
         &self,
         member: Member<'a>,
@@ -346,8 +347,8 @@ impl<'a> Planner<'a> {
         Err(lack)
     }
 
-    /// Restores `entry` with those fellows that have its instant. A database must get its log back,
-    /// even if a third volume has no backups.
+    /// Restores `entry` together with those volumes in the group that have a matching backup. A
+    /// database must get its log back, even if a third volume has no backups.
     fn partial(
         &self,
         member: Member<'a>,
@@ -413,9 +414,9 @@ impl<'a> Planner<'a> {
         Plan { parts: vec![part], left_out, notes }
     }
 
-    /// Points out the backups of other volumes of this name, which may have the data that the user
-    /// wants. A service that finds its volume gone makes an empty one and backs that up at once,
-    /// and a recovered state may know only the former.
+    /// Points out backups of other volumes with this name, which may have the data that the user
+    /// wants. A service whose volume is gone creates an empty one and backs it up immediately, and
+    /// a recovered cluster state may know only the earlier volume.
     fn namesake_notes(&self, member: Member<'a>, entry: &Evaluated<'a>) -> Vec<String> {
         let is_chosen = matches!(self.request.pick, Pick::Snapshot(_));
         let candidates = self.candidates(member, &self.request.repository).ok();
@@ -443,7 +444,7 @@ impl<'a> Planner<'a> {
             .collect()
     }
 
-    /// Warns if the newest backup has the very data that the last restore has replaced.
+    /// Warns if the newest backup contains exactly the data that the last restore replaced.
     fn replaced_data_note(&self, member: Member<'a>, entry: &Evaluated<'a>) -> Option<String> {
         let last =
             member.volume?.status.last_operation.as_ref().filter(|last| last.error.is_none())?;
@@ -465,7 +466,7 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Warns of a backup that the cluster has found to be empty, or to have collapsed.
+    /// Warns about a backup that the cluster found to be empty, or to have shrunk drastically.
     fn shrinkage_note(&self, backup: &ListedBackup) -> Option<String> {
         let backups = &self.state.volume(backup.volume_id?)?.status.backups;
         let last = &backups.last_success.as_ref()?.made.snapshot;
@@ -479,8 +480,8 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// A request would replace the data of one volume, but not that of the `names` which a task writes
-/// together with it.
+/// A request would replace the data of one volume, but not of the volumes in `names`, which a task
+/// writes together with it.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SplitsGroup {
     #[error("{}", needs_force(.names, "this request restores only this volume"))]
@@ -493,7 +494,8 @@ pub(crate) enum SplitsGroup {
     Reset { names: String },
 }
 
-/// Refuses to give a volume data from a `source` that does not take the others of its group along.
+/// Refuses to fill a volume from a `source` that does not also cover the other volumes in its
+/// group.
 pub(crate) fn check_alone(
     state: &State,
     volume: &Volume,

@@ -38,8 +38,8 @@ pub fn choose(state: &State, plan: &Plan<'_>) -> Result<NodeId, NoNode> {
     let best = ready.iter().filter(|node| check(node).is_ok()).min_by_key(|node| {
         let company = others.iter().filter(|other| destination(other) == node.id).count();
         let is_drained = node.spec.availability == Availability::Drain;
-        // Constraints may ask for the host name, which a new machine has taken over from a lost
-        // one.
+        // Constraints may require the host name, which a new machine may have taken over from a
+        // lost one.
         let hostname = node.description.as_ref().map(|description| &description.hostname);
         let is_successor = plan.parts.iter().any(|part| Some(&part.backup.host) == hostname);
         let runs_tasks = volumes.iter().all(|volume| check_tasks(state, volume, node).is_ok());
@@ -67,7 +67,7 @@ fn check_part(state: &State, part: &Part<'_>, node: &Node) -> Result<(), UnfitNo
     }
 }
 
-/// A restore would take a volume away from data that its services need on the same node.
+/// A restore would separate a volume from data that its services need on the same node.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "its services also need {what}, which stays on node `{node}`, so they could not start: \
@@ -79,8 +79,8 @@ pub struct LeavesData {
     node: String,
 }
 
-/// Checks that the `restored` volumes leave nothing behind on a node that answers when they go to
-/// `target`. What is on a lost node has to follow them, as [`stranded`] says.
+/// Checks that moving the `restored` volumes to `target` leaves no required data behind on a
+/// reachable node. Data on a lost node has to be brought over afterwards, as [`stranded`] explains.
 pub fn check_company(
     state: &State,
     restored: &[&Volume],
@@ -103,8 +103,8 @@ pub fn check_company(
     left.map_or(Ok(()), |(what, id)| Err(LeavesData { what, node: state.node_name(id) }))
 }
 
-/// The paths with data that the volume's services bind, or those that share their node, each with
-/// the node that has it.
+/// Returns the host paths with data that are bound by the volume's services or by services
+/// co-located with them, each with its node.
 fn paths_beside<'a>(state: &'a State, volume: &Volume) -> BTreeSet<(&'a str, NodeId)> {
     let groups = Groups::new(state).of_volume(volume);
     let own =

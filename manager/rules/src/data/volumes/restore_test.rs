@@ -12,12 +12,12 @@ use shoal_model::{Node, NodeId, Service, Task, TaskStatus, Volume};
 use shoal_store::{RepositoryError, State, check_properties};
 use std::cmp::Reverse;
 
-/// The most backups of each volume that the testing node searches for the newest instant that
-/// all of the volumes have.
+/// Maximum number of backups per volume that the testing node searches for the newest
+/// crash-consistent set of all the volumes.
 const SNAPSHOTS_MAX: usize = 16;
 
-/// Each node that is asked gets the credentials. After this many, only the primary node is left to
-/// ask.
+/// Maximum number of other nodes to try before falling back to the primary node. Each node that is
+/// tried receives the credentials.
 const OTHER_NODES_MAX: usize = 3;
 
 /// The parts of a restore test.
@@ -61,7 +61,7 @@ pub enum RestoreTestError {
 }
 
 impl<'a> Setup<'a> {
-    /// The setup for the volume, or what it lacks, for the user.
+    /// Returns the test setup for the volume, or a user-facing error that says what is missing.
     pub fn of(state: &'a State, volume: &'a Volume) -> Result<Self, RestoreTestError> {
         let name = &volume.name;
         let command = volume.policy.backup.as_ref().and_then(|policy| policy.verify.as_deref());
@@ -73,8 +73,8 @@ impl<'a> Setup<'a> {
         Ok(Self { command, service, task, volumes, parts })
     }
 
-    /// The next node to ask, or why there is none. Of the nodes with enough free space, the primary
-    /// node comes last, as its tasks need its disk and its CPUs.
+    /// Returns the next node to try, or why there is none. Among the nodes with enough free space,
+    /// the primary node comes last, because its tasks need its disk and CPUs.
     pub fn next_node(
         &self,
         state: &State,
@@ -95,7 +95,7 @@ impl<'a> Setup<'a> {
             let concerning = || state.volumes_concerning(node.id);
             let busy =
                 concerning().filter(|other| other.status.restore_tests.node_id() == Some(node.id));
-            // A node with a copy has the data anyway, and a manager the credentials.
+            // A node with a copy already has the data, and a manager already has the credentials.
             let is_trusted = has_copy || node.manager.is_some();
             let is_full = !capacity::fits(state, self.service.id, node.id);
             (
@@ -108,7 +108,7 @@ impl<'a> Setup<'a> {
             )
         });
         best.map(|node| node.id).ok_or_else(|| {
-            // The primary node's reason is the last, and says the most.
+            // The primary node's reason comes last, and is the most informative.
             let asked = restore_test.unfit.iter().rev();
             let asked = asked.map(|(id, why)| format!("node `{}`: {why}", state.node_name(*id)));
             let unable =
@@ -140,7 +140,7 @@ impl<'a> Setup<'a> {
     }
 }
 
-/// The order for the node, if it is the one that runs the volume's restore test.
+/// Returns the instructions for the node, if it is the one that runs the volume's restore test.
 pub(crate) fn order(state: &State, volume: &Volume, node_id: NodeId) -> Option<RestoreTestOrder> {
     let running = volume.status.restore_tests.running.as_ref();
     let id = running.filter(|running| running.node_id == Some(node_id))?.id;

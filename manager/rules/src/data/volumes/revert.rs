@@ -8,18 +8,19 @@ use shoal_model::volume::{DataSource, Fate, Operation};
 use shoal_model::{NodeId, Volume};
 use shoal_store::State;
 
-/// The newer copy, if the operation continues with other data. Its node moves it to a retained
-/// volume before it accepts another transfer. The copies of a group are kept from the same instant.
-/// Only the node knows what it really has, so a copy is kept even if the record does not count it.
+/// Returns the newer copy, if the operation continues with other data. The copy's node moves it to
+/// a retained volume before it accepts another transfer. The copies in a consistency group are kept
+/// at the same point in time. Only the node knows what it really has, so a copy is kept even if the
+/// record does not list it as valid.
 pub fn passed_over(state: &State, volume: &Volume, operation: &Operation) -> Option<FormerData> {
     let node_id = volume.newer_copy().or_else(|| copy_of_later_epoch(state, volume, operation))?;
     if operation.source == DataSource::Copy && operation.target == node_id {
         return None;
     }
     let common = instant(state, volume, node_id).map(|(snapshot, _)| snapshot);
-    // The record may have been reverted with the primary node's disk, so that its newest snapshot
-    // is only the parent of the node's copy. One is therefore named only if this volume is ahead of
-    // its group.
+    // The record may have been reverted along with the primary node's disk, so that its newest
+    // snapshot is only the parent of the node's actual copy. A snapshot is therefore specified only
+    // if this volume is ahead of its group.
     let newest = volume.whole_copy_on(node_id).and_then(|copy| copy.snapshots.first());
     let common = common.filter(|common| Some(common) != newest);
     Some(FormerData {
@@ -33,9 +34,9 @@ pub fn passed_over(state: &State, volume: &Volume, operation: &Operation) -> Opt
     })
 }
 
-/// The node with the best standby copy, if the primary node's disk was reverted to an earlier
-/// epoch, so that its data counts as missing. `None` for a failover, which passes over no copy in
-/// that case.
+/// Returns the node with the best standby copy, if the primary node's disk was reverted to an
+/// earlier epoch, so that its data counts as missing. Returns `None` for a failover, which bypasses
+/// no copy in that case.
 fn copy_of_later_epoch(state: &State, volume: &Volume, operation: &Operation) -> Option<NodeId> {
     let has_gone_back = markers::strays(state, state.node(volume.node_id)?).any(|found| {
         found.name == volume.name

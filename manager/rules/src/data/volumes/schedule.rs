@@ -6,13 +6,12 @@ use shoal_model::volume::status::Backups;
 use shoal_model::{OperationId, Timestamp};
 use std::time::Duration;
 
-/// The shortest wait after a failed backup. Between this and `RETRY_MAX`, the wait is as long as
-/// the backup is overdue, so it doubles with each failure.
+/// Minimum retry delay after a failed backup. Between this and `RETRY_MAX`, the delay equals how
+/// long the backup is overdue, so it doubles with each failure.
 const RETRY_MIN: Duration = Duration::from_secs(60);
 pub(super) const RETRY_MAX: Duration = Duration::from_secs(3_600);
 
-/// Brings the schedule back to a clock that was corrected. It would otherwise wait for the wrong
-/// date.
+/// Resets the schedule after the clock was corrected. It would otherwise wait for the wrong date.
 pub fn follow_clock(backups: &mut Backups, now: Timestamp) {
     if backups.handled_until.since(now) > CLOCK_SETBACK_MAX {
         backups.handled_until = now;
@@ -28,7 +27,7 @@ pub fn due_at(backups: &Backups, schedule: Option<&Schedule>) -> Option<Timestam
     Some(retry.map_or(next, |retry| retry.min(next)))
 }
 
-/// Asks for the backup `id`. It stands for all times of the schedule that were missed.
+/// Requests the backup `id`. This one backup covers all scheduled times that were missed.
 pub fn begin(backups: &mut Backups, schedule: Option<&Schedule>, id: OperationId, now: Timestamp) {
     backups.wanted = Some(id);
     let next = schedule.and_then(|schedule| schedule.next_after(backups.handled_until));

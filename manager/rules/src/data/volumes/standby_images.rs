@@ -1,6 +1,6 @@
-//! The images that a standby fetches in advance. Without them a failover would lose the last writes
-//! and then serve nobody, if the lost primary node or an unreachable registry was their only
-//! source.
+//! The images that a standby pulls in advance. Without them, if their only source is the lost
+//! primary node or an unreachable registry, a failover would lose the last writes and still not
+//! bring the service back.
 
 use shoal_model::cluster::Redacted;
 use shoal_model::cluster::level;
@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 /// The most images that are fetched for one volume.
 const IMAGES_MAX: usize = 64;
 
-/// The images that the volume's tasks run or mount. A job holds up no failover.
+/// Returns the images that the volume's tasks run or mount. Jobs are excluded, since they never
+/// delay a failover.
 pub fn needed(state: &State, volume: &Volume) -> Vec<String> {
     if volume.policy.copies.is_none() || state.feature_level() < level::V0_3 {
         return Vec::new();
@@ -39,8 +40,8 @@ pub(super) fn missing(volume: &Volume, node_id: NodeId) -> impl Iterator<Item = 
         .filter(move |image| copy.is_some_and(|copy| !copy.images.contains(image)))
 }
 
-/// The credentials for the missing images. Those of a service are only for the registry of its own
-/// image.
+/// Returns the credentials for the missing images. A service's credentials apply only to the
+/// registry of its own image.
 pub(super) fn registry_auths(
     state: &State,
     volume: &Volume,

@@ -1,4 +1,4 @@
-//! Says what it means for a task's data that the node with its volume is down.
+//! Describes the consequences for a task's data when the node with its volume is down.
 
 use super::failover::sound_copies;
 use crate::data::replica_group;
@@ -7,9 +7,9 @@ use shoal_model::sentence;
 use shoal_model::{NodeId, Task, Timestamp, Volume};
 use shoal_store::{State, slot_of};
 
-/// Names the node that is down and the volume on it, and says what would be lost with that node. Of
-/// several volumes it names the one that would lose the most. It has times and no ages, so it can
-/// be stored.
+/// Describes the node that is down, the volume on it, and what would be lost with that node. Among
+/// several volumes, it picks the one that would lose the most. The text uses timestamps instead of
+/// ages, so it can be stored.
 pub fn describe(state: &State, task: &Task) -> Option<(NodeId, Sentence)> {
     let is_stranded = |volume: &Volume| {
         task.spec.mount_of(&volume.name).is_some()
@@ -47,7 +47,8 @@ pub fn describe(state: &State, task: &Task) -> Option<(NodeId, Sentence)> {
     Some((volume.node_id, words))
 }
 
-/// The time of the newest backup or sound standby copy, and the words that lead up to it.
+/// Returns the time of the newest backup or intact standby copy, and the phrase that introduces it
+/// in a message.
 fn newest_elsewhere(volume: &Volume) -> Option<(Timestamp, &'static str)> {
     let copies = sound_copies(volume).map(|(_, as_of)| (as_of, "the standby copy of"));
     let backup = volume

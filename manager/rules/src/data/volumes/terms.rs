@@ -1,8 +1,8 @@
 //! Remembers the settings under which the earlier backups of a volume were made. Pure.
 //!
 //! The primary node keeps each backup for as long as those settings require. A deployment never
-//! shortens that, not even an admin's: its file, or the version that it rolls back to, may be a
-//! deployer's work.
+//! shortens that, not even an admin's, because its file, or the version that it rolls back to, may
+//! have been written by a deployer.
 
 use shoal_model::primitives::schedule::Schedule;
 use shoal_model::volume::policy::{CHECK_EVERY_DEFAULT, RetentionTerms};
@@ -21,7 +21,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const SAMPLES: u32 = 72;
 const SAMPLE_STEP: Duration = Duration::from_secs(25 * 3600);
 
-/// Notes the volume's present terms, if they end with the `new` policy.
+/// Records the volume's current backup terms, if the `new` policy ends them.
 pub(super) fn remember(volume: &mut Volume, new: &VolumePolicy, now: Timestamp) {
     let Some(old) = volume.policy.backup.as_ref().map(RetentionTerms::of) else { return };
     if new.backup.as_ref().is_some_and(|new| RetentionTerms::of(new) == old) {
@@ -30,15 +30,16 @@ pub(super) fn remember(volume: &mut Volume, new: &VolumePolicy, now: Timestamp) 
     let earlier = &mut volume.status.earlier_terms;
     earlier.push(RetentionTerms { ended_at: Some(now), ..old });
     if earlier.len() > EARLIER_TERMS_MAX {
-        // Many changes of the policy must not shorten a promised retention. So the two oldest terms
-        // are merged, and the backups that remain from their time are kept for good.
+        // Frequent policy changes must not shorten a promised retention. So the two oldest sets of
+        // settings are merged, and the remaining backups from their period are kept permanently.
         earlier.remove(0);
         earlier[0].keep = Retention::default();
     }
 }
 
-/// Lets an admin's command change the present terms in place, and so for the backups that were made
-/// under them too. Earlier terms stay, because the admin may not know that they have ended.
+/// Lets an admin's command change the current backup settings in place, so that the change also
+/// applies to backups already made under them. Earlier settings are kept, because the admin may not
+/// know that they were replaced.
 pub(crate) fn amend(stored: &Volume, changed: &mut Volume) {
     if let (Some(old), Some(new)) = (&stored.policy.backup, &changed.policy.backup)
         && old.repository.location == new.repository.location
@@ -72,8 +73,8 @@ pub(super) fn note_reduction(
     status.reduced_policy = former.map(Box::new);
 }
 
-/// The policy that a deployer has weakened. If only its terms were stored, the other settings are
-/// today's, or else those of `next`.
+/// Returns the policy as it was before a deployer weakened it. If only its terms were stored, the
+/// other settings come from the current policy, or else from `next`.
 fn former_policy(volume: &Volume, next: Option<&BackupPolicy>) -> Option<BackupPolicy> {
     let RetentionTerms { keep, schedule, .. } = volume.status.reduced_from.as_deref()?.clone();
     let stored = volume.status.reduced_policy.as_deref();
@@ -113,7 +114,7 @@ fn weaker(old: &BackupPolicy, new: &BackupPolicy, now: Timestamp) -> Vec<&'stati
     let is_tested_less = old.verify.is_some()
         && (new.verify != old.verify
             || period(new.verify_every, DAY) > period(old.verify_every, DAY));
-    // A minimum size takes the place of the comparison with the last backup.
+    // Setting a minimum size disables the size comparison with the previous backup.
     let is_checked_less = period(new.check_every, CHECK_EVERY_DEFAULT)
         > period(old.check_every, CHECK_EVERY_DEFAULT)
         || (old.size_bytes_min.is_none() && new.size_bytes_min.is_some())
@@ -131,8 +132,9 @@ fn weaker(old: &BackupPolicy, new: &BackupPolicy, now: Timestamp) -> Vec<&'stati
     ways.into_iter().filter_map(|(holds, way)| holds.then_some(way)).collect()
 }
 
-/// Whether the `new` retention keeps fewer backups than the `old` one, or reaches less far back.
-/// Each comes with the time between two backups, by which `last` reaches back.
+/// Whether the `new` retention keeps fewer backups than the `old` one, or covers a shorter period.
+/// Each is paired with the interval between backups, which determines the period that `last`
+/// covers.
 fn keeps_less(old: (Retention, Duration), new: (Retention, Duration)) -> bool {
     let counts = |it: Retention| [it.last, it.hourly, it.daily, it.weekly, it.monthly, it.yearly];
     let reach = |(keep, pause): (Retention, Duration)| {
@@ -144,15 +146,15 @@ fn keeps_less(old: (Retention, Duration), new: (Retention, Duration)) -> bool {
             .max(keep.all_for)
     };
     let has_fewer = counts(new.0).into_iter().zip(counts(old.0)).any(|(new, old)| new < old);
-    // Without a schedule, it is not known how far back the last backups reach.
+    // Without a schedule, the period covered by the last backups is unknown.
     let reaches_less = old.1 < Duration::MAX && reach(new) < reach(old);
     !new.0.keeps_all()
         && (old.0.keeps_all() || has_fewer || new.0.all_for < old.0.all_for || reaches_less)
 }
 
-/// Notes that the first thing which a deployer has `declared` about a volume's backups is less than
-/// any backed-up volume of its stack gets. The stack's data may go to this volume from now on.
-/// Call it before the volume takes the declaration.
+/// Records a reduction if the first backup settings that a deployer has `declared` for a volume are
+/// weaker than those of every backed-up volume in its stack, since the stack's data may go to this
+/// volume from now on. Call this before the declaration is applied to the volume.
 pub fn note_first_terms(
     state: &State,
     volume: &mut Volume,
@@ -169,8 +171,8 @@ pub fn note_first_terms(
     if others().any(|it| it.name == volume.name && it.declared == *declared) {
         return;
     }
-    // Of the volumes that one deployment makes, none takes the place of another, so only volumes
-    // from before the running deployment are compared.
+    // Volumes created by the same deployment don't replace each other, so compare only with volumes
+    // from before the running deployment.
     let version = state.stack_by_name(stack).map(|it| &it.current);
     let began_at = version.filter(|it| it.state.is_running()).map(|it| it.created_at);
     let older = others().filter(|it| began_at.is_none_or(|at| it.meta.created_at < at));
@@ -188,12 +190,13 @@ pub fn note_first_terms(
     }
 }
 
-/// About the longest time without a backup, which has no end without a schedule.
+/// Returns the approximate longest gap between backups, which is unbounded without a schedule.
 pub fn pause(schedule: Option<&Schedule>, now: Timestamp) -> Duration {
     schedule.and_then(|schedule| longest_pause(schedule, now)).unwrap_or(Duration::MAX)
 }
 
-/// About the longest time without a backup in the next months. `None`: the schedule ends.
+/// Returns the approximate longest gap between backups in the coming months, or `None` if the
+/// schedule ends.
 fn longest_pause(schedule: &Schedule, now: Timestamp) -> Option<Duration> {
     (0..SAMPLES).try_fold(Duration::ZERO, |longest, index| {
         let at = now.plus(SAMPLE_STEP * index);

@@ -1,7 +1,7 @@
-//! The limit of one writer that a user can set on a volume, and the warnings about the writers that
-//! `second_writer` lets pass. Pure.
+//! The single-writer limit that a user can set on a volume, and warnings about the writers that
+//! `second_writer` allows. Does no I/O.
 //!
-//! `store::writers` keeps a volume to its one writer where tasks are assigned.
+//! `store::writers` enforces the single-writer limit when tasks are assigned.
 
 use super::protection::mount_name;
 use shoal_model::spec::placement::AffinityKind;
@@ -31,9 +31,9 @@ pub enum SecondWriter {
     Service { name: String, services: String },
 }
 
-/// Checks that a service with this `spec` adds no writer to a volume that has one writer, and that
-/// it does not declare that for a volume with two. A problem that already existed is not refused,
-/// so that it can be fixed.
+/// Checks that a service with this `spec` neither adds a writer to a single-writer volume, nor
+/// declares a volume with two writers as single-writer. A problem that already existed is not
+/// refused, so that it can be fixed.
 pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), SecondWriter> {
     let before = present_spec(state, spec);
     for name in spec.task.named_volumes() {
@@ -50,7 +50,7 @@ pub(crate) fn check(state: &State, spec: &ServiceSpec) -> Result<(), SecondWrite
     Ok(())
 }
 
-/// Checks that the volume could be given one writer now.
+/// Checks that the volume could be limited to a single writer now.
 pub(crate) fn check_volume(state: &State, volume: &Volume) -> Result<(), SecondWriter> {
     let mut writers = Vec::new();
     for spec in state.live_services().map(|service| &service.spec) {
@@ -74,8 +74,8 @@ fn check_alone(name: &str, writers: &[&ServiceSpec]) -> Result<(), SecondWriter>
     }
 }
 
-/// Whether the volume `name` has one writer once the service has `spec`. A declaration counts
-/// before the volume has taken it.
+/// Whether the volume `name` is limited to a single writer once the service has `spec`. A
+/// declaration counts even before it is applied to the volume.
 fn has_one_writer(state: &State, spec: &ServiceSpec, writers: &[&ServiceSpec], name: &str) -> bool {
     let is_meant =
         |volume: &Volume| writers.iter().any(|spec| mount_name(spec, volume) == Some(name));
@@ -121,7 +121,8 @@ pub(crate) fn warnings(state: &State, spec: &ServiceSpec, in_file: &[&str]) -> V
     warnings
 }
 
-/// A volume that the tasks of `service` write beside those of an older service, and that service.
+/// Returns a volume that the tasks of `service` write to along with an older service's tasks, and
+/// that older service.
 pub fn older_writer<'a>(state: &'a State, service: &Service) -> Option<(&'a Volume, &'a Service)> {
     service.spec.task.written_volumes().next()?;
     let tasks = state.tasks_by_service(service.id).filter(|task| holds_node(task));
@@ -215,8 +216,8 @@ fn starts_sharing(before: Option<&ServiceSpec>, spec: &ServiceSpec, name: &str) 
     shares_among_tasks(spec, name) && !before.is_some_and(|before| shares_among_tasks(before, name))
 }
 
-/// Whether two tasks of the service may write the same volume at once. An update never makes them:
-/// with a volume it stops the old task first.
+/// Whether two tasks of the service may write the same volume at once. An update never causes that:
+/// with a volume, it stops the old task first.
 pub(crate) fn shares_among_tasks(spec: &ServiceSpec, name: &str) -> bool {
     let is_shared = spec.task.mount_of(name).is_some_and(|mount| mount.is_shared(&[]));
     spec.task.writes(name) && tasks_may_meet(spec, name, is_shared)
@@ -250,7 +251,7 @@ fn declares_one_writer(spec: &ServiceSpec, name: &str) -> bool {
     spec.volumes.get(name).is_some_and(|declared| declared.one_writer)
 }
 
-/// Whether the user has said that the volume is for sharing.
+/// Whether the user has marked the volume as shared.
 pub(crate) fn expects_many_writers(state: &State, spec: &ServiceSpec, name: &str) -> bool {
     let by_command = state.volumes().filter(|it| it.name == name).map(|volume| &volume.policy);
     by_command.chain(spec.volumes.get(name)).any(|it| it.off.contains(&Protection::OneWriter))

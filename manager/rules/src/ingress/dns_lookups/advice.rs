@@ -34,7 +34,7 @@ pub fn advise_without(state: &State, lookups: &Lookups, id: NodeId) -> Vec<Advic
 }
 
 impl Advice {
-    /// Whether some clients get no answer. Otherwise they would only be safer after the changes.
+    /// Whether some clients currently get no response. If not, the changes would only add safety.
     pub fn loses_clients(&self) -> bool {
         self.stale.values().any(|owner| owner.fate != Fate::Superseded)
     }
@@ -95,7 +95,8 @@ fn compare(state: &State, lookups: &Lookups, leaving: Option<NodeId>) -> Vec<Adv
             Fate::Up | Fate::Down if Some(owner.node_id) == leaving => owner.fate,
             Fate::Up => return None,
             Fate::Removed if is_open => Fate::Superseded,
-            // A proxy outlives its daemon, and a provider may lead the address to another machine.
+            // A proxy keeps running without its daemon, and a provider may route the address to
+            // another machine.
             _ if is_open => return None,
             fate => fate,
         };
@@ -104,7 +105,7 @@ fn compare(state: &State, lookups: &Lookups, leaving: Option<NodeId>) -> Vec<Adv
     let mut all = Vec::new();
     for (addresses, names) in lookups.groups() {
         let stale = BTreeMap::from_iter(addresses.iter().filter_map(&stale_record));
-        // Any other address may stand for all nodes, as that of a load balancer does.
+        // Any other address may front all nodes, as a load balancer's does.
         let is_direct = addresses.iter().all(|address| owners.contains_key(address));
         let lacking = serving.iter().filter(|_| is_direct);
         let missing = Vec::from_iter(lacking.flat_map(|node| missing(state, node, addresses)));
@@ -124,7 +125,8 @@ fn is_starting(state: &State, node: &Node) -> bool {
         && member.is_none_or(|member| member.standing == IngressNodeState::Recovering)
 }
 
-/// The records that would lead to this node too: one for each family that the name has.
+/// Returns the records to add so that the name also points to this node: one for each address
+/// family that the name has.
 fn missing(state: &State, node: &Node, named: &BTreeSet<IpAddr>) -> Vec<(String, Option<IpAddr>)> {
     let confirmed = confirmed(state, node.id);
     let mut missing = Vec::new();

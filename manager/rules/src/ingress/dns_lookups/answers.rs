@@ -1,4 +1,4 @@
-//! The names to look up, and what the leader has found out about them.
+//! The names to look up, and the leader's lookup results.
 
 use crate::ingress::dns_records::{settings, state_of, target};
 use shoal_model::ingress::dns_name::{NameState, can_have_records};
@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 const ADDRESSES_PER_NAME_MAX: usize = 64;
-/// An answer is forgotten after this many failed lookups in a row, so one lost packet ends no
-/// condition.
+/// A result is discarded after this many consecutive failed lookups, so that one lost packet does
+/// not resolve a condition.
 const MISSES_MAX: u8 = 3;
 
-/// What the leader has found out. It lives only in its memory.
+/// The leader's lookup results, which are kept only in memory.
 #[derive(Debug, Clone, Default)]
 pub struct Lookups {
     answers: BTreeMap<String, NameAnswer>,
@@ -28,7 +28,7 @@ struct NameAnswer {
 }
 
 impl Lookups {
-    /// Takes the result of a lookup. One that has failed has no addresses.
+    /// Records the result of a lookup. A failed lookup has no addresses.
     pub fn note(&mut self, name: &str, addresses: BTreeSet<IpAddr>) {
         if !addresses.is_empty() {
             let addresses = addresses.into_iter().take(ADDRESSES_PER_NAME_MAX).collect();
@@ -61,8 +61,9 @@ impl Lookups {
     }
 }
 
-/// The names of the routes whose records are the user's. The leader corrects its own records, and a
-/// lookup before they exist would make resolvers remember that there are none.
+/// Returns the route host names whose records the user manages. Other names are skipped: the leader
+/// corrects its own records, and a lookup before they exist would make resolvers cache the negative
+/// response.
 pub fn names(state: &State) -> BTreeSet<String> {
     let target = target(state);
     let is_left_alone = |name: &str| {
@@ -74,7 +75,7 @@ pub fn names(state: &State) -> BTreeSet<String> {
     hosts.filter(|name| can_have_records(name) && is_left_alone(name)).map(str::to_owned).collect()
 }
 
-/// The name to ask the resolver for. A wildcard's records show at any name that it covers.
+/// Returns the name to query. A wildcard's records are returned for any name that it covers.
 pub fn question(name: &str) -> String {
     name.replacen('*', "shoal-wildcard-check", 1)
 }

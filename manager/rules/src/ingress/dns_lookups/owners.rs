@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// How many addresses of an ingress node are remembered although no name leads to them.
+/// Maximum number of remembered addresses per ingress node that no name resolves to.
 const UNNAMED_PER_NODE_MAX: usize = 8;
 const KNOWN_MAX: usize = 512;
 
@@ -33,18 +33,20 @@ pub enum Fate {
     /// The node has another address now.
     Moved,
     Removed,
-    /// The node was removed, and a machine that is no known node answers at its address.
+    /// The node was removed, and an unknown machine responds at its address.
     Superseded,
 }
 
-/// The addresses that names lead to, and at which no node serves. The leader tries their ports.
+/// Returns the addresses that names resolve to but at which no node is serving. The leader probes
+/// their ports.
 pub fn suspects(state: &State, lookups: &Lookups) -> Vec<IpAddr> {
     let owners = owners(state, lookups, None).into_iter();
     owners.filter(|(_, owner)| owner.fate != Fate::Up).map(|(address, _)| address).collect()
 }
 
-/// The write that records whose the present addresses are, if that is news. It does not wait for a
-/// name to lead to an ingress node, since the resolver may be silent until that node is gone.
+/// Returns the write that records the owners of the current addresses, if anything has changed. It
+/// does not wait for a name to resolve to an ingress node, since the resolver may not respond until
+/// that node is gone.
 pub fn remember(state: &State, lookups: &Lookups, now: Timestamp) -> Option<StoreAction> {
     if state.feature_level() < level::V0_3 {
         return None;
@@ -67,7 +69,8 @@ pub fn remember(state: &State, lookups: &Lookups, now: Timestamp) -> Option<Stor
         next.known.insert(*address, known);
     }
     let mut all = Vec::from_iter(std::mem::take(&mut next.known));
-    // Present addresses are not ranked by age, or those beyond the bound would keep taking turns.
+    // Current addresses are not ranked by age. Otherwise, when there are more than the limit, they
+    // would keep evicting each other.
     all.sort_by_key(|(address, known)| {
         let age = (!present.contains_key(address)).then_some(Reverse(known.since));
         (!named.contains(address), age)
@@ -76,8 +79,8 @@ pub fn remember(state: &State, lookups: &Lookups, now: Timestamp) -> Option<Stor
     ingress::write(state, next)
 }
 
-/// The owners of the addresses that names lead to. A node that is `leaving` owns only what no other
-/// node has.
+/// Returns the owners of the addresses that names resolve to. A node that is `leaving` owns only
+/// addresses that no other node has.
 pub(super) fn owners(
     state: &State,
     lookups: &Lookups,
@@ -127,8 +130,8 @@ pub(super) fn confirmed(state: &State, id: NodeId) -> Vec<IpAddr> {
         .collect()
 }
 
-/// The fittest node with each of these addresses. A dead node still lists the address that its
-/// replacement has taken.
+/// Returns the healthiest node that has each of these addresses. A dead node still lists the
+/// address that its replacement has taken over.
 fn holders<'a>(
     state: &'a State,
     wanted: &BTreeSet<IpAddr>,

@@ -3,10 +3,9 @@
 //!
 //! * `target` says which addresses the names should have.
 //! * `names` keeps one object for each name, and says when it needs work.
-//! * `plan` turns what a name has and should have into edits.
-//! * `requests` checks what users ask for, and `report` tells them how the names stand.
-//! * `waits` holds back a node that leaves, and the order of a certificate, until the records are
-//!   right.
+//! * `plan` computes the edits from a name's current and desired records.
+//! * `requests` validates users' requests, and `report` describes each name's status.
+//! * `waits` delays a node's departure, and certificate orders, until the records are correct.
 
 mod names;
 mod plan;

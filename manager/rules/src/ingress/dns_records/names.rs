@@ -1,4 +1,4 @@
-//! One object for each name of the routes, and when it needs work.
+//! Keeps one object for each route host name, and decides when it needs reconciling.
 
 use crate::ids::IdSource;
 use shoal_model::ingress::dns_name::{DnsName, Obstacle, RecordSettings, Target, can_have_records};
@@ -14,8 +14,8 @@ use std::time::Duration;
 pub struct Hosts {
     /// The names that should have records.
     pub(super) open: BTreeSet<String>,
-    /// The names whose routes refuse every request. They get no records, but keep those that they
-    /// have.
+    /// The names whose routes refuse every request. They get no new records, but keep their
+    /// existing ones.
     closed: BTreeSet<String>,
 }
 
@@ -48,8 +48,8 @@ pub(super) fn ancestors(name: &str) -> impl Iterator<Item = &str> {
     name.match_indices('.').map(move |(at, _)| &name[at + 1..])
 }
 
-/// The writes that bring the objects in line with `hosts`. An object that claims addresses goes
-/// only if the user has taken its name over.
+/// Returns the writes that reconcile the objects with `hosts`. An object that claims addresses is
+/// deleted only if the user has taken over its name.
 pub fn align(
     state: &State,
     settings: &RecordSettings,
@@ -87,14 +87,14 @@ pub fn align(
 
 /// The writes after which the cluster owns no record.
 ///
-/// A restored cluster may be a copy whose original still serves. It must neither take the
-/// original's clients, nor remove its records, until the user adopts them.
+/// A restored cluster may be a copy whose original is still serving. It must neither take the
+/// original's clients nor delete its records until the user adopts those records.
 pub fn forget_all(state: &State) -> impl Iterator<Item = StoreAction> {
     state.dns_names().map(|stored| removal(stored))
 }
 
-/// How long until the provider has to be asked about this name. `None` while its records are as
-/// they should be.
+/// Returns the time until the provider must be queried about this name, or `None` while its records
+/// are correct.
 pub fn due_in(
     name: &DnsName,
     settings: &RecordSettings,
@@ -114,7 +114,7 @@ pub(super) fn is_behind(name: &DnsName, target: &Target) -> bool {
     !target.addresses.is_empty() && (name.is_adopting || (!is_left_alone && followed != target))
 }
 
-/// Whether the name has been without a route for so long that its records go.
+/// Whether the name has had no route for so long that its records should be deleted.
 pub fn is_expired(name: &DnsName, settings: &RecordSettings, now: Timestamp) -> bool {
     name.unused_since.is_some_and(|since| since.plus(settings.keep) <= now)
 }

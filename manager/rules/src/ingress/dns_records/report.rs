@@ -10,7 +10,7 @@ use shoal_store::State;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// All names with their records. `ttl_min` is the shortest TTL that the provider takes.
+/// Returns all names with their records. `ttl_min` is the shortest TTL that the provider accepts.
 pub fn view(state: &State, ttl_min: Duration) -> RecordsView {
     let ingress_nodes =
         state.ingress_nodes().map(|stored| Entrance::clone(stored)).unwrap_or_default();
@@ -63,7 +63,8 @@ pub fn state_of(state: &State, name: &DnsName, target: &Target) -> NameState {
     }
 }
 
-/// A sentence on what is wrong with the records of a route's host. It quotes nobody.
+/// Describes what is wrong with the records of a route's host. The text contains no output from
+/// other programs.
 pub fn problem(state: &State, host: &str) -> Option<String> {
     let settings = settings(state)?;
     let name = state.dns_name_by_name(host)?;

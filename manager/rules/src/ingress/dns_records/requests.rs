@@ -52,8 +52,7 @@ pub(crate) fn change(
     Ok(())
 }
 
-/// Refuses the removal of a floating IP to which records lead, or to which resolvers may still
-/// lead.
+/// Refuses to remove a floating IP that records point to, or that resolvers may still have cached.
 pub fn check_unnamed(state: &State, address: IpAddr, now: Timestamp) -> Result<(), Failure> {
     if settings(state).is_none() {
         return Ok(());
@@ -75,7 +74,8 @@ pub fn check_unnamed(state: &State, address: IpAddr, now: Timestamp) -> Result<(
     }
 }
 
-/// The write that has the leader replace whatever is in the way of a name's records.
+/// Returns the write that tells the leader to replace any records that conflict with its own
+/// records for a name.
 pub fn adopt(state: &State, host: &Host) -> Result<StoreAction, Failure> {
     let settings = settings(state).ok_or_else(|| {
         Failure::precondition("DNS records are not enabled: run `shoal ingress dns enable` first")

@@ -21,8 +21,8 @@ pub fn target(state: &State) -> Target {
     target_of(ingress_nodes, is_named)
 }
 
-/// A floating IP moves faster than records expire, so it takes the place of the nodes' addresses of
-/// its family. `is_named` says whether records have an address already.
+/// A floating IP moves faster than records expire, so it replaces the nodes' addresses of the same
+/// family. `is_named` says whether an address is already in the records.
 fn target_of(ingress_nodes: &Entrance, is_named: impl Fn(IpAddr) -> bool) -> Target {
     let mut target = target_of_nodes(ingress_nodes);
     let floating = ingress_nodes.floating.iter().filter(|(address, floating)| {
@@ -40,8 +40,8 @@ fn target_of(ingress_nodes: &Entrance, is_named: impl Fn(IpAddr) -> bool) -> Tar
     target
 }
 
-/// An address that is on its way to another node stays in the records. One that is stuck yields to
-/// the nodes' own.
+/// An address that is moving to another node stays in the records. One that is stuck is replaced by
+/// the nodes' own addresses.
 fn is_reliable(ingress_nodes: &Entrance, floating: &FloatingAddress) -> bool {
     let holder = floating.holder.and_then(|id| ingress_nodes.members.get(&id));
     let has_failed = holder.is_some_and(|member| member.standing == IngressNodeState::Failed);
@@ -49,7 +49,7 @@ fn is_reliable(ingress_nodes: &Entrance, floating: &FloatingAddress) -> bool {
     !floating.is_removed && !is_stuck
 }
 
-/// Whether the address is private, while clients are known to come to a public one.
+/// Whether the address is private although clients are known to connect to a public one.
 fn is_behind_nat(ingress_nodes: &Entrance, address: IpAddr) -> bool {
     let is_private = |address: &IpAddr| match address {
         IpAddr::V4(address) => address.is_private(),
@@ -58,10 +58,10 @@ fn is_behind_nat(ingress_nodes: &Entrance, address: IpAddr) -> bool {
     is_private(&address) && !ingress_nodes.addresses.values().flatten().all(is_private)
 }
 
-/// Each family has the fittest nodes with such an address. The two differ when none of them is
-/// left. Many clients have only IPv4, and would remember a missing `A` record long after its node
-/// is back, so those records stay. A dead `AAAA` record would make clients wait who could have used
-/// IPv4, so it goes.
+/// For each address family, selects the healthiest nodes that have such an address. The families
+/// differ when no such node is left. `A` records then stay, because many clients have only IPv4,
+/// and would cache a missing record long after its node is back. A dead `AAAA` record is removed,
+/// because it would delay clients that could have used IPv4.
 fn target_of_nodes(ingress_nodes: &Entrance) -> Target {
     let ipv4_of = |id: NodeId| ingress_nodes.addresses_of(id).find(IpAddr::is_ipv4);
     let ipv6_of = |id: NodeId| ingress_nodes.addresses_of(id).find(IpAddr::is_ipv6);

@@ -7,19 +7,21 @@ use shoal_store::State;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Resolvers count in whole seconds, and a client connects a moment after the answer.
+/// Added to record expiry times, because resolvers count in whole seconds, and a client connects
+/// shortly after the DNS response.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(2);
-/// A node that leaves allows at most this long for a change to reach all of the zone's servers.
+/// Maximum time that a departing node waits for a change to propagate to all of the zone's servers.
 const SPREAD_MAX: Duration = Duration::from_secs(10);
-/// An order waits at most this long for the first records of its name, which the user may have put
-/// elsewhere.
+/// Maximum wait for a name's first DNS records before its ACME order is placed. The user may have
+/// created the records elsewhere.
 const ORDER_WAIT_MAX: Duration = Duration::from_secs(600);
-/// The longest that the order of a certificate waits for its name's records while the DNS provider
-/// fails, and nothing is known of the name.
+/// Maximum wait for a name's DNS records before its ACME order is placed, if the DNS provider is
+/// failing and nothing is known about the name.
 const ORDER_WAIT_UNKNOWN_MAX: Duration = Duration::from_secs(60);
 const ORDER_RECHECK_PERIOD: Duration = Duration::from_secs(1);
 
-/// Whether records name the node and are about to go, or resolvers may still have such records.
+/// Whether records that are about to be removed point to the node, or resolvers may still have such
+/// records cached.
 pub(crate) fn sends_clients_to(state: &State, node_id: NodeId, now: Timestamp) -> bool {
     let Some(ingress_nodes) = state.ingress_nodes().filter(|_| settings(state).is_some()) else {
         return false;
@@ -41,17 +43,17 @@ pub(crate) fn sends_clients_to(state: &State, node_id: NodeId, now: Timestamp) -
     going.any(|address| used().any(|name| names(name, address)))
 }
 
-/// How long the order of a certificate should wait before it looks again.
+/// Returns how long a certificate order should wait before checking again.
 ///
-/// A look at a name that has no records yet costs a validation, and resolvers remember the answer
-/// for up to hours.
+/// Ordering for a name that has no records yet wastes a validation attempt, and resolvers may cache
+/// the negative response for hours.
 pub fn order_wait(state: &State, host: &str, now: Timestamp) -> Duration {
     let dns = state.issuers().and_then(|issuers| issuers.settings.dns.as_ref());
     let is_proved_by_http = !host.starts_with("*.") && dns.is_some_and(|dns| !dns.is_for_all);
     if !is_proved_by_http || !settings(state).is_some_and(|settings| settings.manages(host)) {
         return Duration::ZERO;
     }
-    // The user keeps the records of the access port's name, so none will appear.
+    // The user manages the records for the access port's name, so there is nothing to wait for.
     if state.is_port_name(host) {
         return Duration::ZERO;
     }

@@ -1,4 +1,5 @@
-//! The sentences about the cluster's objects. `manager/src/events` makes these events.
+//! Human-readable sentences for events about cluster objects. `manager/src/events` generates these
+//! events.
 
 use super::facts::{Facts, Told, capitalized, short};
 use shoal_model::NodeId;
@@ -169,7 +170,7 @@ const NODE_CHANGES: [(&str, &str, Tone, &str); 13] = [
 ];
 
 pub(super) fn node(facts: &Facts<'_>) -> Option<Told> {
-    // A node that joins has not told its name yet, so the event has its id as the name.
+    // A joining node has not reported its name yet, so the event has the node's id as its name.
     let name = facts.node.unwrap_or_else(|| facts.name());
     let told = |tone: Tone, what: &str| (tone, format!("Node {name} {what}."));
     match facts.action() {
@@ -196,7 +197,7 @@ pub(super) fn volume(facts: &Facts<'_>) -> Option<Told> {
     Some((Neutral, text))
 }
 
-/// How a volume has got its new data, in words that the name of its node can follow.
+/// Describes how a volume got its new data, as a phrase to which the node's name can be appended.
 fn replacement(facts: &Facts<'_>) -> String {
     let snapshot = facts.get("snapshot").map(|id| id.get(..SNAPSHOT_DIGITS).unwrap_or(id));
     let words = match (facts.get("operation"), snapshot) {
@@ -224,7 +225,7 @@ pub(super) fn object(facts: &Facts<'_>) -> Option<Told> {
     Some((Neutral, format!("{kind} {} was {what}.", facts.name())))
 }
 
-/// Several sentences in a row, with the gravest of their tones.
+/// Joins several sentences, and uses the most severe of their tones.
 fn joined(all: Vec<Told>) -> Option<Told> {
     all.into_iter().reduce(|(tone, text), (next, more)| (tone.max(next), format!("{text} {more}")))
 }

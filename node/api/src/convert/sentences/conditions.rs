@@ -1,7 +1,7 @@
 //! The sentences for the beginning and the end of each kind of condition.
 //!
-//! A condition also ends when its object is removed, or when it is only old. So the sentence for an
-//! end says that the trouble is over, and does not promise that all is well.
+//! A condition also ends when its object is removed, or when it simply ages out. So the sentence
+//! for an end says only that the problem is over, and does not promise that all is well.
 
 use super::facts::{Facts, Told};
 use shoal_model::monitoring::condition::{ConditionKind as Kind, Subject};

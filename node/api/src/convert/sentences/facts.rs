@@ -14,7 +14,8 @@ pub(super) type Told = (Tone, String);
 /// An event, and the names of the nodes.
 pub(super) struct Facts<'a> {
     pub(super) event: &'a Event,
-    /// The node that it happened on or to, unless that is gone or there is no cluster.
+    /// The node on which, or to which, the event happened. `None` if the node no longer exists or
+    /// there is no cluster.
     pub(super) node: Option<&'a str>,
     pub(super) node_name: &'a dyn Fn(NodeId) -> Option<String>,
 }
@@ -44,13 +45,14 @@ impl Facts<'_> {
         self.get("exitCode").map(|code| format!(" with exit code {code}")).unwrap_or_default()
     }
 
-    /// What was full at a kill for memory, after a colon. It is empty if the event does not say.
+    /// Returns a colon followed by which limit was reached in an out-of-memory kill. Empty if the
+    /// event does not specify it.
     pub(super) fn with_shortage(&self) -> String {
         let shortage = self.get(Shortage::ATTRIBUTE).and_then(Shortage::parse);
         shortage.map(|it| format!(": {}", it.clause())).unwrap_or_default()
     }
 
-    /// Replaces the ids of nodes, which a text has in backticks, by their names.
+    /// Replaces the node ids in `text`, which appear in backticks, with the nodes' names.
     pub(super) fn with_node_names(&self, text: &str) -> String {
         let named = |part: &str| {
             part.parse().ok().and_then(self.node_name).unwrap_or_else(|| part.to_owned())
@@ -59,8 +61,8 @@ impl Facts<'_> {
     }
 }
 
-/// An image's name without its digest. Of a name that is only a digest, or a container's id, the
-/// beginning.
+/// Returns an image's name without its digest. A bare digest or a container id is shortened to a
+/// prefix.
 pub(super) fn short(name: &str) -> &str {
     let name = name.split_once('@').map_or(name, |(name, _)| name);
     let digits = name.strip_prefix("sha256:").unwrap_or(name);

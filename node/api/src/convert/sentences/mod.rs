@@ -1,7 +1,7 @@
-//! Tells an event as a sentence for people, with names in place of ids.
+//! Renders an event as a human-readable sentence, with names in place of ids.
 //!
-//! A sentence is made when the event is answered, from what the caller may see of it, and is never
-//! stored. It never has the command line of an exec, or anything that a task has said.
+//! A sentence is generated when the event is returned, from the fields that the caller may see, and
+//! is never stored. It never includes the command line of an exec, or any output of a task.
 
 mod cluster;
 mod conditions;
@@ -21,8 +21,8 @@ pub(crate) struct Sentence {
     pub(crate) tone: Tone,
 }
 
-/// The sentence of an event. `node` is the name of the node that it happened on, and `node_name`
-/// knows all present nodes.
+/// Returns the sentence for an event. `node` is the name of the node on which it happened, and
+/// `node_name` looks up the name of any current node.
 pub(crate) fn tell(
     event: &Event,
     node: Option<&str>,
@@ -52,7 +52,7 @@ fn known(facts: &Facts<'_>) -> Option<Told> {
     }
 }
 
-/// For an event that a node of a newer version has recorded.
+/// Returns a fallback sentence for an unknown event, which a node of a newer version has recorded.
 fn unknown(facts: &Facts<'_>) -> Told {
     let words = [facts.get("kind").unwrap_or_default(), facts.action()].join(" ").replace('_', " ");
     let what = match facts.event.kind {

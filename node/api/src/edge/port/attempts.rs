@@ -13,12 +13,12 @@ const BURST: u32 = 60;
 const PERIOD: Duration = Duration::from_millis(500);
 const ADDRESSES_MAX: usize = 4_096;
 
-/// For each address, the time at which it has its whole burst again.
+/// For each address, the time at which its full burst is available again.
 #[derive(Default)]
 pub(super) struct Attempts(Mutex<BTreeMap<IpAddr, Instant>>);
 
 impl Attempts {
-    /// Counts an attempt, unless it is one too many.
+    /// Counts an attempt. Returns false if it exceeds the limit.
     pub(super) fn admits(&self, address: IpAddr, now: Instant) -> bool {
         let (address, mut all) = (origin(address), self.0.lock());
         let rested_at = all.get(&address).map_or(now, |at| now.max(*at)) + PERIOD;
@@ -27,8 +27,8 @@ impl Attempts {
         }
         all.insert(address, rested_at);
         if all.len() > ADDRESSES_MAX {
-            // A full table must refuse nobody, so it forgets the half that has made the fewest
-            // attempts.
+            // A full table must not cause any client to be refused, so drop the half of the
+            // addresses that made the fewest attempts.
             let mut entries = Vec::from_iter(std::mem::take(&mut *all));
             entries.sort_by_key(|(_, at)| *at);
             all.extend(entries.split_off(ADDRESSES_MAX / 2));

@@ -1,8 +1,9 @@
-//! Accepts the connections of the access port, ends their TLS, and cuts those that may no longer go
-//! on.
+//! Accepts connections on the access port, terminates their TLS, and closes those that are no
+//! longer permitted.
 //!
-//! All of that runs on one thread, which exists only while the port is open. So no flood of
-//! handshakes delays the threads that answer the daemon's sockets and send the node's heartbeats.
+//! All of this runs on one dedicated thread, which exists only while the port is open. So a flood
+//! of handshakes can't delay the threads that serve the daemon's sockets and send the node's
+//! heartbeats.
 
 use super::peer::Peer;
 use super::requests::Requests;
@@ -21,12 +22,14 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Connections that have not logged in. Beyond that, the address that has most of them loses its
-/// oldest. A finished handshake gives no protection: anybody can fill all places with those, and
-/// the one to go would then be each new connection, also a member's.
+/// The maximum number of connections that have not logged in. Beyond that, the address with the
+/// most such connections loses its oldest. A completed handshake does not protect a connection from
+/// eviction. Otherwise anybody could fill all slots with completed handshakes, and every new
+/// connection would be evicted, including those of legitimate users.
 const STRANGERS_MAX: usize = 256;
 
-/// How many connections one member may open at once: a browser opens six, and `shoal` two.
+/// How many connections one legitimate client may open at once: a browser opens six, and `shoal`
+/// two.
 const CONNECTIONS_OF_A_CLIENT: usize = 8;
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long an unauthenticated client has after the handshake to send a request and read the
@@ -35,7 +38,7 @@ const STRANGER_TIME_MAX: Duration = Duration::from_secs(30);
 /// The grace period before a connection is cut, so that a client that has logged out or closed the
 /// port still gets the answer to that request.
 const LAST_ANSWER_TIME_MAX: Duration = Duration::from_secs(1);
-/// What the kernel holds in each direction between the relay and the server.
+/// The kernel's buffer size in each direction between the relay and the server.
 const PAIR_BUFFER_BYTES: usize = 32 << 10;
 const BACKLOG: u32 = 1_024;
 /// The pause after a failure to accept a connection, for example without descriptors.
@@ -157,8 +160,8 @@ impl Shared {
         }
     }
 
-    /// Returns the way to a server for one connection, and a guard that tells it when the
-    /// connection has ended.
+    /// Starts a server for one connection. Returns a stream to that server, and a guard that
+    /// notifies the server when the connection has ended.
     fn start_server(&self, peer: &Arc<Peer>) -> io::Result<(UnixStream, DropGuard)> {
         let (ours, theirs) = UnixStream::pair()?;
         for end in [&ours, &theirs] {
@@ -172,9 +175,9 @@ impl Shared {
             let Ok(theirs) = UnixStream::from_std(theirs) else { return };
             let logged_in = peer.logged_in.clone();
             let mut serving = requests.serve(theirs, peer, closed);
-            // When the connection ends, a request in progress is finished only if the client has
-            // logged in. An unauthenticated request must not continue once it no longer counts
-            // against the limit for such clients.
+            // When the connection ends, a request in progress is completed only if the client has
+            // logged in. An unauthenticated request is aborted, because it would no longer count
+            // against the limit for unauthenticated clients.
             if ended.run_until_cancelled(&mut serving).await.is_none() && logged_in.is_cancelled() {
                 serving.await;
             }

@@ -2,17 +2,17 @@
 //! docs/reference/access-port.md.
 //!
 //! * `setup` is what the port needs from the daemon.
-//! * `supervisor` makes the listener follow the cluster's settings.
-//! * `listener` accepts connections and ends their TLS, on a thread of its own. `tls` chooses the
-//!   certificate.
+//! * `supervisor` keeps the listener in sync with the cluster's settings.
+//! * `listener` accepts connections and terminates their TLS, on a dedicated thread. `tls` chooses
+//!   the certificate.
 //! * `requests` authenticates each request, and passes it to the API or to the dashboard.
 //!   `attempts` limits logins.
-//! * `peer` remembers what a connection has logged in with, so that it is cut when that no longer
-//!   holds.
+//! * `peer` remembers a connection's login, so that the connection is closed when the login is no
+//!   longer valid.
 //!
-//! *Invariants:* every connection passes through a relay in this process, so cutting the relay ends
-//! whatever it carries, and nothing outlives the daemon. An unauthenticated client gets one answer
-//! for each connection, which does not name the version.
+//! *Invariants:* every connection passes through a relay in this process. Closing the relay
+//! therefore ends any stream on the connection, and no stream outlives the daemon. An
+//! unauthenticated client gets one response per connection, which does not reveal the version.
 
 mod attempts;
 mod listener;

@@ -23,8 +23,8 @@ pub(super) struct Peer {
     pub(super) certificate: Option<CredentialDigest>,
     /// Cancelled at the first request with a valid credential.
     pub(super) logged_in: CancellationToken,
-    /// The login of the latest request. One is enough, because HTTP/1.1 begins a request only after
-    /// the answer to the last one has ended.
+    /// The login of the latest request. Tracking one login is enough, because in HTTP/1.1 a request
+    /// begins only after the previous response has ended.
     login: watch::Sender<Option<Authenticated>>,
     slot: Mutex<Option<Slot>>,
 }
@@ -51,7 +51,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Ends once the login of the latest request no longer holds.
+    /// Completes once the login of the latest request is no longer valid.
     pub(super) async fn login_ended(&self, control: &dyn ControlOps) {
         let mut logins = self.login.subscribe();
         loop {
@@ -65,8 +65,8 @@ impl Peer {
     }
 }
 
-/// Counts the connections of those who have logged in. Unauthenticated clients and the daemon's
-/// sockets have bounds of their own.
+/// Counts the connections of logged-in clients. Unauthenticated clients and the daemon's sockets
+/// have separate limits.
 pub(super) struct Slots {
     connections_max: usize,
     held: Mutex<BTreeMap<String, usize>>,

@@ -35,7 +35,7 @@ const LOGIN_BYTES_MAX: usize = 16 << 10;
 /// The most bytes of a request's line and headers. Docker's client sends all its registry logins in
 /// one header.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// The most connections of all who have logged in.
+/// The maximum total number of connections from logged-in clients.
 const LOGGED_IN_MAX: usize = 2_048;
 
 /// Answers the requests of all connections to the port.
@@ -46,13 +46,15 @@ pub(super) struct Requests {
     connections: Connections,
     slots: Arc<Slots>,
     attempts: Attempts,
-    /// Nobody stops or empties it, so no stream of the port is handed over to `shoal streams`.
+    /// This `Parking` is never stopped or emptied, so no stream on the access port is handed over
+    /// to `shoal streams`.
     parking: Arc<Parking>,
 }
 
 impl Requests {
     pub(super) fn new(api: Api, table: Table, page: ServePage) -> Self {
-        // A connection of the port takes several times the descriptors of one to a socket.
+        // A connection to the access port uses several times as many file descriptors as a
+        // connection to a unix socket.
         let logged_in_max = LOGGED_IN_MAX.min(connections::connections_max() / 2);
         Self {
             api,
@@ -67,8 +69,8 @@ impl Requests {
         }
     }
 
-    /// Serves the plain end of a connection. Once `closed` is cancelled, it refuses further
-    /// requests.
+    /// Serves the decrypted side of a connection. Once `closed` is cancelled, further requests are
+    /// refused.
     pub(super) fn serve(
         self: &Arc<Self>,
         stream: UnixStream,
@@ -183,8 +185,9 @@ impl Requests {
         (self.page)(request, connect).await.map(Body::new)
     }
 
-    /// The requests of the dashboard's server are authenticated like all others. They leave the
-    /// [`Peer`] as it is, which must keep the rights with which a terminal was opened.
+    /// Returns a connector for the dashboard's server, whose requests are authenticated like all
+    /// others. They do not update the [`Peer`], because it must keep tracking the rights with which
+    /// a terminal was opened.
     fn connector(self: &Arc<Self>, digest: CredentialDigest, address: SocketAddr) -> Connect {
         let this = Arc::clone(self);
         let answer: Answer = Arc::new(move |request| {
@@ -207,8 +210,8 @@ impl Requests {
     }
 }
 
-/// Whether the dashboard's server answers for this path. Its files have a dot in their names, and
-/// no directory.
+/// Whether the dashboard's server handles this path. The dashboard's files have a dot in their
+/// names, and are not in a subdirectory.
 fn is_of_page(path: &str) -> bool {
     match path.trim_start_matches('/').split_once('/') {
         Some((first, _)) => matches!(first, "api" | "ui"),
@@ -216,8 +219,9 @@ fn is_of_page(path: &str) -> bool {
     }
 }
 
-/// A script can't add headers to a WebSocket, so there the token is among the protocols that it
-/// offers. A query or a cookie is never looked at.
+/// Extracts the request's token. A browser script can't add headers to a WebSocket request, so in
+/// that case the token is among the offered subprotocols. Tokens are never read from a query or a
+/// cookie.
 fn token(headers: &HeaderMap) -> Option<&str> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
     let given = text(AUTHORIZATION).and_then(|value| value.split_once(' '));
@@ -228,8 +232,8 @@ fn token(headers: &HeaderMap) -> Option<&str> {
     })
 }
 
-/// Refuses what the page of another site has made a browser send. The browser writes both headers,
-/// and `Host` serves no other purpose.
+/// Refuses cross-origin requests from browsers, by comparing `Origin` with `Host`. The browser sets
+/// both headers, and `Host` is used for nothing else.
 fn check_origin(headers: &HeaderMap) -> ApiResult<()> {
     let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
     let site = origin.as_bytes().strip_prefix(b"https://");
@@ -247,7 +251,7 @@ fn refusal(error: ApiError) -> Response {
     response
 }
 
-/// Makes an answer the last one of its connection.
+/// Marks a response as the last one on its connection.
 fn last(mut response: Response) -> Response {
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));

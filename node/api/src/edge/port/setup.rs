@@ -16,7 +16,7 @@ use tokio::sync::watch;
 pub struct PortOptions {
     pub ops: Arc<dyn PortOps>,
     pub page: ServePage,
-    /// Is told whether this node listens.
+    /// The channel for reporting whether this node is listening.
     pub report: watch::Sender<PortCheck>,
 }
 
@@ -25,24 +25,25 @@ pub trait PortOps: Send + Sync + 'static {
     /// `None` unless this node runs a manager and the port is open.
     fn setup(&self) -> Option<PortSetup>;
 
-    /// Ends once [`Self::setup`] may have another result than at this call.
+    /// Completes once the result of [`Self::setup`] may have changed since this call.
     fn setup_changed(&self) -> BoxFuture<'static, ()>;
 }
 
-/// All that a manager's listener is made from.
+/// The configuration from which a manager's listener is built.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortSetup {
     pub port: AccessPort,
     /// The addresses at which clients may reach this manager.
     pub addresses: Vec<IpAddr>,
-    /// The certificate of the port's name, once it has one.
+    /// The certificate for the port's host name, once it has been issued.
     pub named: Option<Issued>,
 }
 
 /// The dashboard's server, which `shoal ui` runs too. It is one more client of the API, and has no
 /// rights of its own.
 ///
-/// For a request without a login it gets no `Connect`, and then serves only the page's files.
+/// For a request without a login, the server gets no `Connect`, and serves only the dashboard's
+/// static files.
 pub type ServePage =
     fn(Request<PageBody>, Option<Connect>) -> BoxFuture<'static, Response<PageBody>>;
 

@@ -1,4 +1,4 @@
-//! Makes this node's listener follow the settings of the access port.
+//! Keeps this node's listener in sync with the settings of the access port.
 
 use super::listener::Listener;
 use super::requests::Requests;

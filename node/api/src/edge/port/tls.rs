@@ -1,9 +1,9 @@
-//! The TLS of the access port: which certificate a client is shown, and whether it is asked for its
-//! own.
+//! TLS for the access port: which certificate is presented to a client, and whether a client
+//! certificate is requested.
 //!
-//! Browsers always name an application protocol (ALPN), and Docker's client names none. A browser
-//! must not be asked for a certificate, because it would open a dialog for that, and fail its
-//! WebSockets.
+//! Browsers always send an application protocol (ALPN), and Docker's client sends none, which tells
+//! them apart. A browser must not be asked for a client certificate, because it would open a
+//! dialog, and its WebSockets would fail.
 
 use super::setup::PortSetup;
 use rustls::client::danger::HandshakeSignatureValid;
@@ -36,13 +36,14 @@ pub(super) enum TlsError {
 /// The settings for each kind of client.
 pub(super) struct Tls {
     setup: PortSetup,
-    /// When the certificate from the port's root needs a successor.
+    /// When the certificate issued by the port's root CA must be renewed.
     renew_at: Timestamp,
-    /// Shows the certificate from the port's root, and asks for the client's.
+    /// Presents the certificate issued by the port's root CA, and requests a client certificate.
     programs: Arc<ServerConfig>,
-    /// Shows the certificate from the port's root, and does not ask for the client's.
+    /// Presents the certificate issued by the port's root CA, and does not request a client
+    /// certificate.
     browsers: Arc<ServerConfig>,
-    /// Shows the certificate of the port's name.
+    /// Presents the certificate for the port's host name.
     named: Option<Arc<ServerConfig>>,
 }
 
@@ -54,7 +55,8 @@ impl Tls {
         let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
         let addresses = [setup.addresses.as_slice(), loopback.as_slice()].concat();
         let mut own = site::issue_for(&setup.port.root, &hosts, &addresses, now)?;
-        // A client that has only the digest of the root gets the root itself here.
+        // Include the root certificate in the chain, so that a client that has only its digest can
+        // obtain it.
         own.chain_der.push(setup.port.root.certificate_der.clone());
         Ok(Self {
             renew_at: own.renew_at,
@@ -119,14 +121,15 @@ fn config(issued: &Issued, clients: Clients) -> Result<Arc<ServerConfig>, rustls
     let key = key.map_err(|reason| rustls::Error::General(reason.to_owned()))?;
     let mut config = builder.with_single_cert(chain, key)?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    // Each connection proves its key anew, and unauthenticated clients leave nothing behind.
+    // Disable session resumption, so that each connection proves its key again, and unauthenticated
+    // clients leave no state behind.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
 }
 
-/// Accepts any certificate whose key the client has. The client's rights are looked up by the
-/// certificate's digest, for each request.
+/// Accepts any client certificate for which the client has the private key. The client's rights are
+/// looked up by the certificate's digest, for each request.
 #[derive(Debug)]
 struct AnyOwnedKey(WebPkiSupportedAlgorithms);
 

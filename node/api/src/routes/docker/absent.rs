@@ -1,5 +1,5 @@
-//! Kinds of objects that Docker has and this daemon lacks. There are none of them: lists are empty,
-//! a name is not found, and making one is refused.
+//! Object kinds that Docker has and this daemon does not support. Listing them returns an empty
+//! list, looking one up returns "not found", and creating one is refused.
 
 use crate::caller::Permission::Read;
 use crate::edge::table::{Route, get, on};

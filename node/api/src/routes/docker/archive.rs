@@ -86,7 +86,7 @@ fn stat_header(stat: &PathStat) -> ApiResult<HeaderValue> {
         .map_err(|err| ApiError::internal(format!("failed to encode the path's metadata: {err}")))
 }
 
-/// Go's own mode bits for those of stat(2).
+/// Converts stat(2) mode bits to Go's file mode bits.
 fn go_mode(mode: u32) -> u32 {
     let kind = match mode & libc::S_IFMT {
         libc::S_IFDIR => 1 << 31,

@@ -90,8 +90,8 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     let builder = Arc::clone(&api.builder);
     let mut receiving =
         async move { Ok((builder.receive(source, &options).await?, options)) }.boxed();
-    // An upload is read before the answer begins. A download comes after that, when a hang-up is
-    // noticed.
+    // An uploaded context is read before the response begins. A remote context is downloaded after
+    // that, when a client's hang-up can be detected.
     if is_upload {
         receiving = std::future::ready(Ok(receiving.await?)).boxed();
     }
@@ -130,7 +130,7 @@ async fn build(State(api): State<Api>, params: Params, request: Request) -> ApiR
     Ok(answer(steps.chain(end.flat_map(stream::iter)).boxed()))
 }
 
-/// Waits while a confined caller has its share of this node's builds.
+/// Waits while a confined caller is at its limit of concurrent builds on this node.
 async fn build_turn(api: &Api) -> Option<shoal_spawn::semaphores::Permit> {
     if !is_confined(api) {
         return None;
@@ -138,8 +138,8 @@ async fn build_turn(api: &Api) -> Option<shoal_spawn::semaphores::Permit> {
     Some(api.turns.builds.take(Arc::clone(&api.caller.name)).await)
 }
 
-/// The id by which other requests refer to a build. A confined caller can't choose it, and so meets
-/// no build of others.
+/// Returns the id by which other requests refer to a build. A confined caller can't choose the id,
+/// and so can't reach another user's build.
 fn build_id(api: &Api, params: &Params) -> ApiResult<String> {
     if !is_confined(api) {
         return Ok(params.get("buildid").map_or_else(random_id, str::to_owned));

@@ -29,8 +29,8 @@ use std::sync::Arc;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        // Only an admin's gRPC calls are served. A deployer may still upgrade the connection,
-        // because buildx shows why a call is refused, but not why an upgrade is.
+        // gRPC calls are served only to admins. A deployer may still upgrade the connection,
+        // because buildx displays the reason for a refused call, but not for a refused upgrade.
         post("/grpc", Write.deployer(), grpc),
         post("/session", Write.deployer(), session),
         table::grpc(Write.admin(), serve_grpc),

@@ -137,8 +137,8 @@ async fn exec_start(
     Ok(Client::with_upgrade(upgrade).join(&api, streams, keys, on_detach.boxed()))
 }
 
-/// A program that can't be executed: clients read why as its output and then, with
-/// [`exec_inspect`], code 126 or 127.
+/// Returns the streams for a program that can't be executed. Clients read the reason as the
+/// program's output, and then get exit code 126 or 127 from [`exec_inspect`].
 fn failure_streams(reason: &str, tty: bool) -> AttachStreams {
     let chunk = OutputChunk {
         stream: if tty { StdStream::Stdout } else { StdStream::Stderr },

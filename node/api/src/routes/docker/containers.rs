@@ -71,8 +71,9 @@ async fn create(
     Ok((StatusCode::CREATED, Json(answer)).into_response())
 }
 
-/// An image of another platform than the wanted one is "not found", so that the client pulls. If
-/// none is wanted, a foreign image gets a warning: the kernel may have an emulator for it.
+/// Checks an image's platform. If it differs from the requested platform, the image is reported as
+/// "not found", so that the client pulls. If no platform is requested, an image for a foreign
+/// platform only gets a warning, because the kernel may have an emulator for it.
 fn check_platform(api: &Api, name: &str, wanted: Option<Platform>) -> ApiResult<Option<String>> {
     let found = api.engine()?.image_inspect(name)?.platform();
     let is_wanted = wanted.is_some();
@@ -93,7 +94,7 @@ fn check_platform(api: &Api, name: &str, wanted: Option<Platform>) -> ApiResult<
 async fn inspect(State(api): State<Api>, Path(id): Path<String>, params: Params) -> ApiResult {
     let mut info = api.caller.visible(api.engine()?.inspect(&id).await?);
     for at in 0..info.config.host.links.len() {
-        // A link follows its container through a rename.
+        // A link still refers to its container after that container is renamed.
         if let Some(id) = info.config.host.links[at].id
             && let Ok(linked) = api.engine()?.inspect(&id.to_string()).await
         {
@@ -113,7 +114,8 @@ async fn start(
     params: Params,
     headers: HeaderMap,
 ) -> ApiResult {
-    // Some clients send `{}` or `null`. Anything longer is a `HostConfig`, which would be lost.
+    // Some clients send `{}` or `null`. A longer body is a `HostConfig`, which is rejected because
+    // it would otherwise be silently ignored.
     let len = headers
         .get(http::header::CONTENT_LENGTH)
         .and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
@@ -130,7 +132,7 @@ async fn start(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// The grace in `t`: negative is "for ever".
+/// Reads the grace period from the parameter `t`. A negative value means no timeout.
 fn grace(params: &Params) -> ApiResult<Option<Duration>> {
     let seconds = params.number::<i64>("t")?;
     Ok(seconds.map(|seconds| u64::try_from(seconds).map_or(Duration::MAX, Duration::from_secs)))
@@ -178,7 +180,8 @@ async fn wait(State(api): State<Api>, Path(id): Path<String>, params: Params) ->
             return Err(ApiError::bad_request(format!("invalid condition: \"{other}\"")));
         }
     };
-    // Registered before the headers go out: a client starts the container once it has seen them.
+    // Register the wait before the response headers are sent, because a client starts the container
+    // once it has seen them.
     let container = api.engine()?.resolve(&id).await?;
     let result = api.engine()?.wait_begin(&container.to_string(), condition).await?.boxed();
     let wait = Wait { container, condition, result: Some(result), end: None };

@@ -35,8 +35,8 @@ async fn own_events(State(api): State<Api>, params: Params, headers: http::Heade
             api.events.listen_as(access, filter.clone()).await?.map_err(ApiError::from).boxed()
         }
     };
-    // A reader's filters are applied again after the redaction. Otherwise they would confirm a
-    // guess of a hidden text.
+    // A read-only caller's filters are applied again after redaction. Otherwise the caller could
+    // use a filter to confirm a guess at hidden text.
     let caller = api.caller.clone();
     let version = params.version;
     let visible = events.map_ok(move |event| caller.visible(event));
@@ -48,7 +48,8 @@ async fn own_events(State(api): State<Api>, params: Params, headers: http::Heade
     Ok(json_records(&api, media_type, lines.boxed()))
 }
 
-/// The caller's rights, unless it sees all events.
+/// Returns the rights by which the caller's events are filtered, or `None` if the caller may see
+/// all events.
 pub(crate) fn restriction(api: &Api) -> Option<Access> {
     (!api.caller.is_admin()).then(|| Access::clone(&api.caller.access))
 }

@@ -54,7 +54,7 @@ async fn commit(
     Ok((StatusCode::CREATED, Json(IdResponse { id: image.id.to_string() })).into_response())
 }
 
-/// The body is a container's configuration. Its other fields have no place in an image.
+/// The body is a container configuration. Fields that do not apply to an image are not merged.
 fn merge(settings: &mut Settings, body: ContainerConfig, at: &BodyPath) -> ApiResult<()> {
     for (key, text) in
         [("User", body.user), ("WorkingDir", body.working_dir), ("StopSignal", body.stop_signal)]

@@ -29,7 +29,7 @@ pub(super) fn push(api: &Api, name: &str, params: &Params, headers: &HeaderMap) 
     let tagged = tagged(api, &name);
     let (tagged, failure) =
         tagged.map_or_else(|err| (Vec::new(), Some(Err(err))), |all| (all, None));
-    // The response owns the work, so a client that leaves ends the push.
+    // The response body owns the work, so the push is cancelled if the client disconnects.
     let pushes = stream::iter(tagged).flat_map(move |(image, target)| {
         let engine = engine.clone();
         let how = how.clone();
@@ -55,7 +55,7 @@ pub(super) fn push(api: &Api, name: &str, params: &Params, headers: &HeaderMap) 
     Ok(json_lines(api, until_failure))
 }
 
-/// The image with this name, or all of a repository without a tag.
+/// Returns the image with this name. If the name has no tag, returns all images of the repository.
 fn tagged(api: &Api, name: &Reference) -> ApiResult<Vec<(Image, Reference)>> {
     let mut found = Vec::new();
     for image in api.engine_unchecked().image_list() {

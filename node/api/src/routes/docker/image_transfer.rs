@@ -1,4 +1,4 @@
-//! Images on their way in and out: pull, import, load, save, and questions to registries.
+//! Image transfers: pull, import, load, save, and registry queries.
 
 use crate::caller::Permission::{ReadSensitive, Write};
 use crate::convert::image_in::{self, body_reader, registry_auth, with_tag};
@@ -66,8 +66,8 @@ pub(crate) async fn resolve(
     Ok(image_out::distribution(&api.engine()?.image_distribution(name, auth).await?))
 }
 
-/// For a caller who is not an admin, the cluster has only the images of its stacks and the allowed
-/// ones.
+/// Resolves an image name for a non-admin caller. Among the cluster's images, only those of the
+/// caller's stacks and the explicitly allowed ones are considered.
 async fn resolve_confined(
     api: &Api,
     name: &str,
@@ -75,8 +75,8 @@ async fn resolve_confined(
 ) -> ApiResult<DistributionInspect> {
     let name = Reference::parse(name).map_err(|err| ApiError::bad_request(err.to_string()))?;
     let may_use = deploys(api, stack_of(&name).as_deref()) || is_allowed(api, &name).await?;
-    // A name with a digest is not looked up in the cluster, which would find any of its images by
-    // that digest, whatever the repository in front of it.
+    // A name with a digest is not looked up in the cluster. That lookup would match any image with
+    // the digest regardless of its repository, and so bypass the permission check.
     if may_use
         && name.digest().is_none()
         && let Some(found) = api.images.resolve_image(name.clone(), auth.clone()).await?
@@ -245,7 +245,7 @@ async fn load(State(api): State<Api>, params: Params, request: Request) -> ApiRe
 }
 
 async fn import(api: &Api, source: &str, params: &Params, request: Request) -> ApiResult {
-    // The history must not hold the credentials or the signature of a URL.
+    // The image's history must not contain the URL's credentials or signature.
     let shown = source.split('?').next().and_then(|url| url.rsplit('@').next()).unwrap_or_default();
     let import = Import {
         name: image_in::new_name(params)?,

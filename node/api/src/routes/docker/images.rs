@@ -150,7 +150,7 @@ fn manifests(
     Some((image_out::descriptor(all.descriptor()), image_out::manifests(image, &all, &users)))
 }
 
-/// The times between which the filters want an image to be created.
+/// Returns the range of creation times that the filters select.
 async fn period(api: &Api, filters: &Filters) -> ApiResult<(Timestamp, Timestamp)> {
     let mut since = Timestamp(i64::MIN);
     let mut before = Timestamp(i64::MAX);

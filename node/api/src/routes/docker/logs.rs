@@ -55,7 +55,7 @@ async fn service_logs(State(api): State<Api>, Path(id): Path<String>, params: Pa
         .await
 }
 
-/// With `origin`, the only task is the row of a replaced container.
+/// If `origin` is set, the only task is the synthetic task list row of a replaced container.
 async fn logs(
     api: &Api,
     source: LogOwner,
@@ -119,7 +119,7 @@ fn node_logs(
         .collect();
     request.task_ids = shown.keys().copied().collect();
     let first = request.task_ids.first().copied().unwrap_or_default();
-    // Nothing is followed, so nothing comes later.
+    // The logs are not followed, so no further tasks will be sent on this channel.
     let (_, further) = mpsc::channel(1);
     let lines = shoal_queries::task_logs(api.nodes(), node_id, request, further);
     let about = move |task_id: TaskId| {

@@ -108,7 +108,7 @@ fn on_worker(api: &Api) -> Vec<NetworkView> {
     overlay.map(|overlay| network_out::views_of(&overlay.state())).unwrap_or_default()
 }
 
-/// A network of this node's engine. Those exist only for admins.
+/// Finds a network of this node's engine. Such networks are visible only to admins.
 fn find_local(api: &Api, text: &str) -> ApiResult<Option<Arc<shoal_engine::Network>>> {
     let Ok(engine) = api.engine() else { return Ok(None) };
     Ok(engine.network_find(text)?)
@@ -339,8 +339,8 @@ fn was_removed(removal: ApiResult<()>) -> ApiResult<bool> {
     }
 }
 
-/// The name and the id of a network, if this node can resolve them: a worker leaves those of the
-/// cluster to the managers.
+/// Returns a network's name and id. A worker can't resolve a cluster network, so it returns `id`
+/// unchanged for the managers to resolve.
 async fn called(api: &Api, id: &str) -> ApiResult<Vec<String>> {
     if let Some(network) = api.engine()?.network_find(id)? {
         return Ok(vec![network.name.clone(), network.id.clone()]);

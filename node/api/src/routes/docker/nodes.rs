@@ -29,9 +29,9 @@ pub(super) fn routes() -> Vec<Route> {
 async fn list(State(api): State<Api>, params: Params, headers: HeaderMap) -> ApiResult {
     let filters = params.filters(&["id", "label", "membership", "name", "node.label", "role"])?;
     let nodes = cluster::nodes(&api).await?;
-    // Docker's `node ls` prints the state as it comes, and has no column for a message. Any other
-    // client gets only the states that the API defines, because libraries parse them and tools act
-    // on them.
+    // Docker's `node ls` prints the state string verbatim, and has no column for a message. Any
+    // other client gets only the states that the API defines, because libraries parse them and
+    // tools act on them.
     let agent = headers.get(header::USER_AGENT);
     let is_docker_cli = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"));
     let shown = |view: &NodeView| {

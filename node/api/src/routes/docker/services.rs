@@ -70,8 +70,9 @@ fn matches(view: &ServiceView, filters: &Filters) -> bool {
         && labels_match(&service.spec.labels, filters.get("label"))
 }
 
-/// The warnings that only this machine can give: about the volumes of its copy of the image, and
-/// about new ports that its firewall closes. All others are the leader's.
+/// Returns the warnings that only this machine can produce: about volumes declared by its copy of
+/// the image, and about new ports that its firewall blocks. All other warnings come from the
+/// leader.
 pub(crate) async fn local_warnings(
     api: &Api,
     spec: &ServiceSpec,
@@ -92,8 +93,8 @@ pub(crate) async fn local_warnings(
     warnings
 }
 
-/// Names the volumes of the image that would cover a part of a named volume. If this node lacks the
-/// image, the task's node reports them once the task runs.
+/// Warns about volumes declared by the image that would hide part of a named volume. If this node
+/// lacks the image, the task's node reports them once the task runs.
 pub(crate) fn image_volume_warnings(api: &Api, spec: &ServiceSpec) -> Vec<String> {
     let Ok(image) = api.engine_unchecked().image_inspect(&spec.task.container.image) else {
         return Vec::new();
@@ -246,7 +247,8 @@ async fn update(
     let warnings = at.warnings();
     let stored = cluster::service(&api, &id).await?.service;
     service::remove_inserted_defaults(&mut body, &stored);
-    // Only Shoal's own clients are strict. They know all fields, whichever version they name.
+    // Only Shoal's own clients set the strict flag. They know all fields, whichever API version
+    // they request.
     let is_strict = params.flag(STRICT);
     if !is_strict {
         let (sent, stored) = (&mut body.task_template, &stored.spec.task);
@@ -255,9 +257,9 @@ async fn update(
     let mut spec = Box::new(read_spec(&api, body, &at, Some(&stored.spec)).await?);
     let id = stored.id;
     spec.registry_auth = registry_auth;
-    // Registry credentials are never shown, so a spec that was read and written back has none, and
-    // inherits the stored ones. For callers other than admins the leader adds them, once it has
-    // seen what the caller's own credentials can pull.
+    // Registry credentials are never returned, so a spec that was read and written back has none,
+    // and inherits the stored credentials. For a non-admin caller, the leader adds them instead,
+    // after checking what the caller's own credentials can pull.
     if api.caller.is_admin() {
         spec.inherit_login(stored.specs().skip(usize::from(auth_from_previous)));
     }

@@ -1,4 +1,4 @@
-//! The cluster itself: its making, joining, leaving, settings, tokens.
+//! Routes for the cluster itself: init, join, leave, settings and tokens.
 
 use crate::body::Typed;
 use crate::caller::Permission::{ReadSensitive, Write};
@@ -152,8 +152,8 @@ async fn join(State(api): State<Api>, Typed(body, at): Typed<JoinRequest>) -> Ap
 }
 
 async fn leave(State(api): State<Api>, params: Params) -> ApiResult {
-    // A forced leave also clears away what a damaged membership has left on a node that now starts
-    // alone.
+    // A forced leave also cleans up the remains of a damaged membership, on a node that has
+    // therefore started outside any cluster.
     let force = params.flag("force");
     if !force && api.lifecycle.local().state == LocalState::Inactive {
         return Err(ApiError::unavailable("This node is not part of a swarm"));
@@ -184,7 +184,7 @@ async fn volumes_left_behind(api: &Api) -> Vec<String> {
     names.into_iter().map(warning).collect()
 }
 
-/// The version that a change was made from.
+/// Reads the object version on which an update is based.
 pub(super) fn version(params: &Params) -> ApiResult<Version> {
     match params.number("version")? {
         Some(version) => Ok(Version(version)),

@@ -140,8 +140,8 @@ async fn info(State(api): State<Api>, version: ApiVersion) -> ApiResult {
     Ok(Json(out).into_response())
 }
 
-/// What clients need to know of the daemon that they talk to. It says nothing about containers,
-/// settings or troubles.
+/// Returns the minimum that clients need to know about the daemon. It reveals nothing about
+/// containers, settings or problems.
 async fn info_for_team(api: &Api, version: ApiVersion) -> ApiResult<wire::Info> {
     let engine = api.engine_unchecked();
     let all = local_out::info(engine.info().await?, &engine.policy(), version);

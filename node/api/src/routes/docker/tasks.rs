@@ -80,8 +80,8 @@ async fn list(State(api): State<Api>, params: Params) -> ApiResult {
     let request = ListTasks { service_id: only(&services), node_id: None, with_one_offs };
     let tasks = cluster::ask(&api, request).await?;
     let networks = networks_of(&api, &tasks).await?;
-    // Only the progress display of Docker's client sends this filter. It counts the slots and nodes
-    // of all rows, so it gets no rows for replaced containers.
+    // Only the progress display of Docker's client sends this filter. That display counts the slots
+    // and nodes of all rows, so rows for replaced containers are omitted.
     let has_history = !filters.contains_key("_up-to-date");
     let shown = tasks
         .into_iter()

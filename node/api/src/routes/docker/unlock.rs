@@ -24,19 +24,19 @@ use std::io;
 /// The prefix of an unlock key. It is Docker's, since scripts look for it.
 const KEY_PREFIX: &str = "SWMKEY-1-";
 
-/// Attempts to put a key in force while others change the cluster.
+/// The maximum number of attempts to activate a key while other clients are changing the cluster.
 const ATTEMPTS_MAX: u32 = 5;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        // Reading a new key puts it in force.
+        // This route needs `Write` because reading a new key activates it.
         get("/swarm/unlockkey", Write.admin(), unlock_key).secret(),
         post("/swarm/unlock", Write.admin(), unlock),
     ]
 }
 
-/// A new key is put in force after it was sent, and before the response ends. A crash then never
-/// leaves a manager locked with a key that nobody has seen.
+/// A new key is activated after it was sent, and before the response ends. So a crash can never
+/// leave a manager locked with a key that nobody has seen.
 async fn unlock_key(State(api): State<Api>) -> ApiResult {
     let cluster = cluster::cluster(&api).await?;
     let key = cluster.next_unlock_key.as_ref().or(cluster.unlock_key.as_ref());

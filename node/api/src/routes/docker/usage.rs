@@ -150,7 +150,7 @@ async fn volumes(api: &Api) -> ApiResult<Usage<Volume>> {
 /// The bytes of the container's own writes, and the total including its image.
 pub(super) async fn sizes(api: &Api, info: &ContainerInfo) -> ApiResult<(i64, i64)> {
     let own = tree_bytes(info.upper_dir.clone()).await?;
-    // An image may be gone whose container is still there.
+    // A container may still exist after its image was removed.
     let image = api.engine()?.image_inspect(&info.image_id).map_or(0, |image| image.size);
     Ok((own.cast_signed(), own.saturating_add(image).cast_signed()))
 }

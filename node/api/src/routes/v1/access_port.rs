@@ -56,14 +56,14 @@ async fn close(api: Api, _: V1) -> ApiResult<wire::PortReport> {
     report(&api).await
 }
 
-/// Asks each manager what it makes of the stored settings.
+/// Asks each manager for the state of its listener under the stored settings.
 async fn report(api: &Api) -> ApiResult<wire::PortReport> {
     let view = ask(api, GetAccessPort).await?;
     let question = CheckAccessPort { expected: view.is_open.then(|| (view.number, view.pin())) };
     let nodes = api.nodes();
     let mut asked = Vec::new();
-    // A port that was never open has no listener, and the managers may be too old to know the
-    // question.
+    // Skip this for a port that was never opened: it has no listener, and the managers may be too
+    // old to support the query.
     for manager in view.managers.iter().filter(|_| !view.root_der.is_empty()) {
         asked.push(nodes.ask(Some(manager.node_id), &question));
     }

@@ -29,7 +29,7 @@ const ALERTMANAGER_PATH: &str = "/api/v2/alerts";
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        // The host name of a receiver may be all that protects it, so the list needs
+        // An alert receiver's host name may be its only protection, so the list needs
         // `ReadSensitive`.
         v1(&wire::RECEIVERS, ReadSensitive.admin(), receivers),
         v1(&wire::ADD_RECEIVER, Write.admin(), add_receiver),
@@ -132,7 +132,7 @@ fn receiver_in(new: wire::NewReceiver, key: [u8; KEY_BYTES]) -> ApiResult<Receiv
     })
 }
 
-/// Knows the hosted services by their URLs.
+/// Detects the receiver's type by recognizing the URLs of hosted services.
 fn type_of(url: &Url) -> ReceiverType {
     match url.host_str().unwrap_or_default() {
         "hooks.slack.com" => ReceiverType::Slack,

@@ -1,6 +1,7 @@
 //! Searches the audit logs of all managers, and changes their settings.
 //!
-//! A node speaks only for itself: its name is added to its records here.
+//! A node is trusted only about itself, so the node name in each record is added here rather than
+//! taken from the node.
 
 use super::peers::{self, Peer};
 use crate::caller::Permission::{ReadSensitive, Write};
@@ -90,7 +91,7 @@ fn settings(api: &Api) -> AuditSettings {
     api.audit.ops.as_ref().and_then(|ops| ops.settings()).unwrap_or_default()
 }
 
-/// The managers, and the nodes that have records from their time as one.
+/// Returns the managers, and the former managers that still have audit records.
 fn keepers(api: &Api) -> Vec<Arc<Peer>> {
     let former = settings(api).keepers;
     let mut peers = peers::all(api);
@@ -201,7 +202,7 @@ struct Search {
     places: BTreeMap<Option<NodeId>, AuditCursor>,
 }
 
-/// How far a node's records have come.
+/// The read position in one node's audit records.
 #[derive(Default)]
 struct AuditCursor {
     after: Option<Timestamp>,
@@ -213,7 +214,7 @@ struct AuditCursor {
 /// A part of a node's answer.
 enum Item {
     Record(Box<Record>),
-    /// The answer is whole, up to this serial.
+    /// The response is complete, up to this serial.
     End(Timestamp),
     Failed(RpcError),
 }
@@ -224,7 +225,7 @@ impl Search {
         let begun = now();
         self.round(tail).await?;
         self.out.send(AuditLine::Synced).await.ok()?;
-        // A node that has not answered yet would otherwise send its whole past.
+        // A node that has not responded yet would otherwise send its entire history.
         let since =
             if tail.is_some() { self.query.since.max(Some(begun)) } else { self.query.since };
         while follow && self.query.until.is_none_or(|until| now() < until) {

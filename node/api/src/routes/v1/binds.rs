@@ -1,5 +1,5 @@
-//! Asks nodes whether they have the paths that a stack binds. The leader has said which nodes need
-//! which.
+//! Asks nodes whether they have the host paths that a stack bind-mounts. The leader has determined
+//! which nodes need which paths.
 
 use crate::state::Api;
 use futures_util::future;

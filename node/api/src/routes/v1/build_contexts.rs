@@ -1,4 +1,4 @@
-//! What the builder has kept of the context of an earlier build.
+//! Routes for the build context that the builder has cached from an earlier build.
 
 use crate::caller::Permission::Write;
 use crate::edge::table::Route;

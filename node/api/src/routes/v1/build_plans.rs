@@ -41,8 +41,8 @@ async fn plan(api: Api, call: V1<(), wire::WantedBuilds>) -> ApiResult<Vec<wire:
 }
 
 /// Whether the leader has to plan these builds. A worker builds everything locally, and so does a
-/// manager whose cluster has nodes of 0.1.0. A build that no other node could help with, and that
-/// no service waits for, also works without a quorum.
+/// manager whose cluster has 0.1.0 nodes. A build also needs no leader, and so no quorum, if no
+/// other node could help with it and no service is waiting for it.
 fn needs_leader(api: &Api, builds: &[WantedBuild]) -> bool {
     let nodes = api.control.known_nodes();
     let mut descriptions = nodes.iter().filter_map(|node| node.description.as_ref());
@@ -133,8 +133,8 @@ async fn combine(api: Api, call: V1<BuildQuery, Combination>) -> ApiResult<Combi
     combined
 }
 
-/// The image with this manifest, which is fetched if another node has it. With a `stack`, it must
-/// have been built for that.
+/// Returns the image with this manifest, fetching it from another node if necessary. If `stack` is
+/// given, the image must have been built for that stack.
 async fn part(
     api: &Api,
     stack: Option<&str>,

@@ -1,4 +1,4 @@
-//! The certificates of routes, and how they are ordered.
+//! The certificates of routes, and the settings for obtaining them.
 
 use crate::caller::Permission::{Read, ReadSensitive, Write};
 use crate::cluster::ask;
@@ -29,7 +29,7 @@ pub(super) fn routes() -> Vec<Route> {
         v1(&wire::LIST, Read.viewer(), list),
         v1(&wire::RENEW, Write.admin(), renew),
         v1(&wire::ROTATE, Write.admin(), rotate),
-        // The URL of a hook or an ACME directory may be all that protects it, so the settings are
+        // The URL of a hook or an ACME directory may be its only protection, so the settings are
         // treated as secret.
         v1(&wire::SETTINGS, ReadSensitive.admin(), settings).secret(),
         v1(&wire::SET_SETTINGS, Write.admin(), set_settings),

@@ -115,7 +115,8 @@ async fn restore(api: Api, call: V1<RestoreQuery, wire::StateSource>) -> ApiResu
     let options = (!dry_run).then(|| InitOptions {
         listen_addr: listen_addr.unwrap_or_default(),
         advertise_addr: advertise_addr.unwrap_or_default(),
-        // A global service would otherwise start here at once, on a new and empty volume.
+        // Pause the node. Otherwise a global service would start here immediately, on a new, empty
+        // volume.
         availability: Availability::Pause,
         ..InitOptions::default()
     });

@@ -1,4 +1,5 @@
-//! The volumes of the cluster. The leader decides everything: this only finds, converts and asks.
+//! Routes for the cluster's volumes. The leader makes all decisions. This module only looks up
+//! objects, converts them and forwards requests.
 
 use crate::body::{BodyPath, Dialect};
 use crate::caller::Permission::{Read, Write};
@@ -135,7 +136,8 @@ async fn cancel(api: Api, call: V1) -> ApiResult<()> {
 async fn adopt(api: Api, call: V1<(), wire::Adoption>) -> ApiResult<()> {
     let wire::Adoption { id, node, from, node_is_off, force } = call.body;
     let id = operation_id(&id)?;
-    // `NAME@NODE` with the node of the data makes a volume even if other nodes have that name.
+    // If the name is `NAME@NODE` and that node has the data, a new volume is created even if other
+    // nodes have a volume with that name.
     let on_node = node.as_ref().and_then(|node| call.name.strip_suffix(&format!("@{node}")));
     let (volume_id, name) = match (find(&api, &call.name).await, on_node) {
         (Ok(volume), _) => (volume.id, volume.name),
@@ -244,8 +246,8 @@ pub(super) async fn find(api: &Api, text: &str) -> ApiResult<Volume> {
     }
 }
 
-/// The error for an unknown volume `name`. `visible` are the volumes that the caller sees. One of
-/// them may be called `name` in the file of its stack.
+/// Returns the error for an unknown volume `name`. `visible` are the volumes that the caller may
+/// see. The user may have meant one of them that has the short name `name` in its stack file.
 async fn unknown(api: &Api, name: &str, visible: &[Volume]) -> ApiError {
     let is_meant = |volume: &&Volume| {
         volume.stack().is_some_and(|stack| volume.name == format!("{stack}_{name}"))

@@ -37,7 +37,7 @@ pub(super) fn add_replacements(progress: &mut DrainProgress, node: &Node, tasks:
     let replicas = || tasks.iter().filter(|task| task.slot != 0 && !task.of_job);
     let mut slots =
         BTreeSet::from_iter(replicas().filter(|it| it.node_id == Some(node.id)).map(slot));
-    // A replacement that keeps crashing is ready now and then.
+    // A replacement that keeps crashing is intermittently ready, so readiness alone is not enough.
     let is_steady = |task: &Task| {
         task.proof_times.is_none()
             || task.status.proof > Proof::None

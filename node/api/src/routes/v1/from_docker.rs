@@ -1,4 +1,4 @@
-//! Passes the questions and the steps of a move from Docker on to the nodes. What a node answers is
+//! Forwards the queries and steps of a migration from Docker to the nodes. A node's response is
 //! only shown to the user: it reaches neither the store nor the scheduler.
 
 use super::resources::{ask_named, known_nodes};
@@ -92,8 +92,8 @@ async fn existing_data(api: Api, call: V1<(), WantedVolumes>) -> ApiResult<Exist
     Ok(all)
 }
 
-/// The paths of the nodes that the stack may bind. Its deployers could read those through a task,
-/// so they may also learn whether there is data in them.
+/// Returns the host paths that the stack may bind-mount. The stack's deployers could read those
+/// paths through a task, so they may also learn whether the paths contain data.
 async fn allowed_binds(api: &Api, stack: &str) -> ApiResult<BTreeSet<String>> {
     let all = cluster::ask(api, ListAllowances).await?;
     let own = all.into_iter().filter(|allowance| allowance.stacks.matches(stack));

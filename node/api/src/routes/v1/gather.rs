@@ -1,7 +1,7 @@
 //! Merges the journals of all nodes into one stream of events, and follows them.
 //!
-//! A node speaks only for itself: its name is added here, and only managers are believed about the
-//! cluster's objects.
+//! A node is trusted only about itself. Its name is added to its events here, and events about
+//! cluster objects are accepted only from managers.
 
 use super::peers::{self, Answer, Peer};
 use crate::convert::sentences::{self, Sentence};
@@ -26,10 +26,10 @@ const PAST_WAIT_PER_EVENT: Duration = Duration::from_millis(1);
 /// The most frames of past events that are read from one node. That is more than its files can
 /// hold.
 const PAST_FRAMES_MAX: usize = 400_000;
-/// How often a follower calls the nodes that are new or have lost their call.
+/// How often a follower opens calls to nodes that are new or whose call has failed.
 const CALL_PERIOD: Duration = Duration::from_secs(2);
-/// How many of the newest events of Raft entries are remembered to drop duplicates, because every
-/// manager reports them.
+/// How many recent events from Raft entries are remembered for deduplication. Every manager reports
+/// the same events.
 const SEEN_EVENTS_MAX: usize = 16_384;
 const WAITING_LINES_MAX: usize = 64;
 
@@ -162,7 +162,7 @@ impl Gathering {
         answers
     }
 
-    /// `None` for a node that has nothing to say to this query.
+    /// Sends the query to a node. Returns `None` for a node that can have no matching events.
     fn ask(&self, peer: &Peer, query: Query) -> Option<Answer<Frame>> {
         let swarm_only =
             query.visible_to.is_some() || query.node_id.is_some_and(|id| Some(id) != peer.id);
@@ -191,7 +191,8 @@ impl Gathering {
         }
     }
 
-    /// The event as the caller may see it, unless it is a duplicate or the node has no say in it.
+    /// Returns the event as the caller may see it. Returns `None` if it is a duplicate, or if the
+    /// node is not trusted to report it.
     fn accept(&mut self, peer: &Peer, record: Record) -> Option<Event> {
         let (is_wanted, Record { entry, event, .. }) = (self.query.matches(&record), record);
         if !is_wanted || (event.scope == Scope::Local && is_of_cluster(event.kind)) {
@@ -211,8 +212,8 @@ impl Gathering {
                 self.seen.pop_first();
             }
         }
-        // The filters are applied again after the redaction. Otherwise a reader's filter would
-        // confirm a guess of a hidden text.
+        // The filters are applied again after redaction. Otherwise a read-only caller could use a
+        // filter to confirm a guess at hidden text.
         Some(self.api.caller.visible(event)).filter(|event| event.matches(&self.query.filters))
     }
 

@@ -223,13 +223,14 @@ pub(super) fn note_login(api: &Api, view: &IdentityView, id: CredentialId) {
     );
 }
 
-/// The text of a new token, and its digest. It is worth nothing until the leader has stored that.
+/// Generates a new token, and returns its text and digest. The token is not valid until the leader
+/// has stored the digest.
 pub(super) async fn new_token(api: &Api) -> ApiResult<(String, CredentialDigest)> {
     Ok(token_for(&ask_for_stranger(api, GetAccessPort).await?))
 }
 
-/// Waits until this manager knows a new credential, so that its owner's next request does not
-/// overtake it.
+/// Waits until this manager's store has a new credential, so that its owner's next request is not
+/// rejected for arriving first.
 pub(super) async fn await_login(api: &Api, digest: &CredentialDigest) {
     let deadline = Instant::now() + ARRIVAL_MAX;
     while api.control.authenticate(digest).is_err() && Instant::now() < deadline {
@@ -247,7 +248,7 @@ fn new_secret() -> String {
     hex::encode(rand::random::<[u8; 32]>())
 }
 
-/// The port, and the way to it that works now.
+/// Returns the access port, and an address at which it is currently reachable.
 pub(super) async fn open_port(api: &Api) -> ApiResult<(PortView, String)> {
     let port = ask(api, GetAccessPort).await?;
     let authority = port.way_in(api.lifecycle.local().node_id);

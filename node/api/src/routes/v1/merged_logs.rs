@@ -28,13 +28,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// How long a node's next line is waited for. A search may read much before it finds one.
+/// The timeout for a node's next line. It is long because a search may scan a lot of output before
+/// it finds a match.
 const LINE_WAIT_MAX: Duration = Duration::from_secs(120);
-/// How long a node's next line from the logs of removed containers is waited for, while the live
-/// lines wait behind it.
+/// The timeout for a node's next line from the logs of removed containers, when live lines are
+/// queued behind it.
 const REMOVED_LINE_WAIT_MAX: Duration = Duration::from_secs(10);
-/// How much each line extends `LINE_WAIT_MAX` and `REMOVED_LINE_WAIT_MAX`. Only the lines of a node
-/// with a task extend them, or any worker could hold up any log.
+/// How much each received line extends `LINE_WAIT_MAX` and `REMOVED_LINE_WAIT_MAX`. Only lines from
+/// a node that has one of the tasks extend the timeouts. Otherwise any worker could stall any log.
 const WAIT_PER_LINE: Duration = Duration::from_millis(100);
 
 pub(super) fn routes() -> Vec<Route> {
@@ -51,7 +52,7 @@ struct Sources {
     services: BTreeMap<ServiceId, String>,
     /// The services, or the one task, each with its present tasks.
     subjects: Vec<(Subject, Vec<Task>)>,
-    /// Set if the only task is the row of a replaced container.
+    /// Set if the only task is the synthetic task list row of a replaced container.
     origin: Option<Origin>,
     /// The stack that all the services and tasks belong to.
     stack: Option<String>,
@@ -174,8 +175,8 @@ async fn answer(api: &Api, sources: Sources, request: LogsRequest) -> ApiResult 
     Ok(v1_lines(api, lines.boxed()))
 }
 
-/// What a node has now, oldest first. The logs of tasks that will be followed are left to their
-/// follower.
+/// Returns the log lines that a node has now, oldest first. Tasks that will be followed are
+/// omitted, because their follower reads their logs.
 fn past(
     api: &Api,
     peer: &Peer,
@@ -209,7 +210,7 @@ fn past(
     let task_ids = shown.keys().copied().collect();
     let asked = LogsRequest { task_ids, follow: false, ..request.clone() };
     let removed_of = request.removed_of.clone();
-    // Nothing is followed, so no further task comes.
+    // The logs are not followed, so no further tasks will be sent on this channel.
     let lines = shoal_queries::task_logs(api.nodes(), node_id, asked, mpsc::channel(1).1);
     let task_line = peers::within(lines, wait_max, wait_per_line).filter_map(move |line| {
         let source = match &line {

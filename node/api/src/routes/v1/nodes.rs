@@ -1,4 +1,5 @@
-//! What Docker lacks for nodes: a drain and a removal with refusals, and the choice among clones.
+//! Node operations that Docker lacks: a drain and a removal that can be refused, and choosing
+//! between clones of a node.
 
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, ask};

@@ -1,4 +1,4 @@
-//! The manager's side of `svc run`: makes a one-off task, tells how far it is, and removes it.
+//! The manager's side of `svc run`: creates a one-off task, reports its progress, and removes it.
 
 use crate::caller::Permission::Write;
 use crate::cluster::{self, ask};

@@ -23,7 +23,8 @@ pub(super) struct Peer {
     pub(super) is_manager: bool,
 }
 
-/// All nodes as this manager knows them, also without a quorum. On any other daemon, only that one.
+/// Returns all nodes that this manager knows, even without a quorum. On a daemon that is not a
+/// manager, returns only the local node.
 pub(super) fn all(api: &Api) -> Vec<Arc<Peer>> {
     let own = api.lifecycle.local().node_id;
     let peer = |node: Node| Peer {
@@ -51,9 +52,9 @@ pub(super) fn silent(id: Option<NodeId>, name: String, err: &RpcError) -> Silent
     SilentNode { node_id, node: name, error: err.message.clone() }
 }
 
-/// Ends an answer at its first error, and with an error once it has been waited for longer than
-/// `most`. Each item earns `per_item` back. A merge waits for the slowest node, so this keeps one
-/// node from holding up all others.
+/// Limits the total time spent waiting for a node's response stream to `most`. Each item adds
+/// `per_item` back to the remaining time. The stream ends at its first error, or with a timeout
+/// error. A merge waits for the slowest node, so this keeps one node from stalling all others.
 pub(super) fn within<T: Send + 'static>(
     answer: Answer<T>,
     most: Duration,

@@ -1,4 +1,4 @@
-//! Levelling services, and the plans for the drain, the death and the replacement of a node.
+//! Rebalancing of services, and plans for a node's drain, failure or replacement.
 
 use super::rollouts::write_plan;
 use crate::caller::Permission::{ReadSensitive, Write};

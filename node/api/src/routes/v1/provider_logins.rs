@@ -1,5 +1,5 @@
-//! Logins through providers of OpenID Connect. This manager checks the token, and the leader
-//! decides whose it is.
+//! Logins through OpenID Connect providers. This manager verifies the token, and the leader maps it
+//! to an identity.
 
 use super::identities::{await_login, new_token};
 use crate::caller::Permission::{Read, Write};
@@ -120,7 +120,8 @@ async fn log_in_job(api: Api, call: V1<(), wire::JobToken>) -> ApiResult<wire::P
     open_session(&api, &issuer, token, user).await
 }
 
-/// The provider that a person has chosen, and the secret of a new login there.
+/// Starts a login. Returns the provider that the user has chosen, and the secret of the new login
+/// flow.
 async fn begin(api: &Api, choice: wire::LoginChoice) -> ApiResult<(Arc<Issuer>, Flow)> {
     let providers = ask_for_stranger(api, GetLoginProviders).await?;
     let for_people = || providers.iter().filter(|found| is_for_people(found));

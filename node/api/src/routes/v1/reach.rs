@@ -1,5 +1,5 @@
-//! The manager's side of `svc exec`, `svc cp` and `svc port-forward`: finds the task, and joins the
-//! client to its node. It also joins a client to the builder of another node.
+//! The manager's side of `svc exec`, `svc cp` and `svc port-forward`: finds the task, and connects
+//! the client to the task's node. It also connects a client to the builder of another node.
 
 use crate::audit_trail::Trail;
 use crate::caller::Permission::{Read, Write};
@@ -53,8 +53,8 @@ async fn choose(api: Api, call: V1) -> ApiResult<ChosenTask> {
     Ok(ChosenTask { id, name: task.name(), container_id })
 }
 
-/// The connection becomes a [tunnel](shoal_transport::tunnel) to `port` of the task, or else to its
-/// part of its node's API.
+/// Upgrades the connection to a [tunnel](shoal_transport::tunnel). The tunnel leads to `port` of
+/// the task or, without a port, to the task's part of its node's API.
 async fn tunnel(
     State(api): State<Api>,
     Path(name): Path<String>,
@@ -65,7 +65,7 @@ async fn tunnel(
     let purpose = purpose_of(&api, &request)?.filter(|_| port.is_none());
     let (task, container_id) = find(&api, &name).await?;
     let node = ask(&api, GetNode(task.node_id.unwrap_or_default())).await?.node;
-    // A node of 0.1.0 can't hold a tunnel to its purpose.
+    // A 0.1.0 node can't restrict a tunnel to its purpose.
     let purpose = purpose.filter(|_| level::of_node(&node) >= level::V0_2);
     note_tunnel(&api, &task, port, purpose);
     if !api.caller.is_admin() {
@@ -98,7 +98,8 @@ async fn tunnel(
     ))
 }
 
-/// Refuses a node that would give everybody in a tunnel the rights of an admin.
+/// Refuses a node that is too old to restrict a tunnel, and so would give any tunnel user an
+/// admin's rights.
 fn require_confining(node: &Node) -> ApiResult<()> {
     if node.description.as_ref().is_some_and(|known| known.feature_level_max >= level::V0_2) {
         return Ok(());
@@ -109,7 +110,8 @@ fn require_confining(node: &Node) -> ApiResult<()> {
     Err(ApiError::new(StatusCode::FORBIDDEN, text))
 }
 
-/// Only root's client may be too old to name a purpose.
+/// Reads the tunnel's purpose. If the header is absent, root gets `None`, because its client may be
+/// too old to send it. Any other caller gets `Purpose::Exec`.
 fn purpose_of(api: &Api, request: &Request) -> ApiResult<Option<Purpose>> {
     let Some(word) = request.headers().get(Purpose::HEADER) else {
         return Ok(api.caller.credential.map(|_| Purpose::Exec));
@@ -177,8 +179,9 @@ fn upgrade_of(request: &mut Request) -> ApiResult<OnUpgrade> {
     Ok(hyper::upgrade::on(request))
 }
 
-/// `trail` is given for a tunnel to a node's API, in which the node may refuse the request. `end`
-/// closes the tunnel, and is cancelled when that has closed.
+/// Switches the connection to the tunnel. `trail` is given for a tunnel to a node's API, where the
+/// node may refuse the request. Cancelling `end` closes the tunnel, and `end` is also cancelled
+/// once the tunnel has closed.
 fn switch(
     end: CancellationToken,
     upgrade: OnUpgrade,
@@ -233,16 +236,16 @@ async fn join(
     }
 }
 
-/// Whether the node's first answer in a tunnel has the status 403. `None` until `start` has enough
-/// of it. Only root's tunnels can have a second answer.
+/// Whether the node's first response in a tunnel has the status 403. Returns `None` until `start`
+/// has buffered enough of the response. Only root's tunnels can have a second response.
 fn begins_with_refusal(start: &mut Vec<u8>, bytes: &[u8]) -> Option<bool> {
     const LENGTH_BYTES: usize = 4;
     // The HTTP version in the status line depends on the client, so it is skipped and not compared.
     const VERSION_BYTES: usize = "HTTP/1.1".len();
     const REFUSAL: &[u8] = b" 403";
     const STATUS_AT: usize = LENGTH_BYTES + VERSION_BYTES;
-    // Before the first frame of data there are only those that confirm the client's frames, and all
-    // their bits are set.
+    // Skip the frames before the first data frame. They can only be acknowledgements of the
+    // client's frames, which have all bits set.
     let is_before = start.is_empty();
     let data = bytes.iter().skip_while(|byte| is_before && **byte == u8::MAX);
     start.extend(data.take(STATUS_AT + REFUSAL.len()));
@@ -264,7 +267,8 @@ async fn find(api: &Api, text: &str) -> ApiResult<(Task, ContainerId)> {
         let container_id = task.status.container.as_ref()?.container_id;
         Some((task, container_id))
     });
-    // An ended task still has files. Among those, the one that ended last is meant.
+    // Tasks that have ended are candidates too, because they still have files. Among ended tasks,
+    // the one that ended last is chosen.
     let best = started.max_by_key(|(task, _)| {
         let runs = task.status.state == TaskState::Running;
         let stays = task.desired == TaskState::Running;
@@ -302,8 +306,8 @@ async fn candidates(api: &Api, text: &str) -> ApiResult<Vec<Task>> {
         found => found?.service,
     };
     let mut tasks = cluster::tasks(api, Some(service.id), None).await?;
-    // A script that names the service must not run in an untried version. A canary is reached by
-    // its id.
+    // A script that specifies only the service must not run in an untested version, so canaries are
+    // excluded. A canary can be selected by its task id.
     tasks.retain(|task| !service.is_canary(task));
     match place.map(|place| (place, place.parse::<u64>())) {
         None => {}

@@ -1,4 +1,4 @@
-//! The questions to registries that Docker's API lacks.
+//! Registry queries that Docker's API lacks.
 
 use crate::caller::Permission::{ReadSensitive, Write};
 use crate::cluster::require_manager;
@@ -73,7 +73,7 @@ async fn remove(api: Api, call: V1<ImageQuery>) -> ApiResult<image::Deleted> {
     Ok(image::Deleted { deleted: name.with_digest(digest).familiar() })
 }
 
-/// Words a registry's error for `action`, because the image store's own messages speak of pulls.
+/// Formats a registry's error for `action`, because the image store's own messages assume a pull.
 fn failure(action: &str, err: &RegistryError) -> ApiError {
     let (status, reason) = match err {
         RegistryError::UnknownImage { .. } => {
@@ -88,10 +88,12 @@ fn failure(action: &str, err: &RegistryError) -> ApiError {
     ApiError::new(status, format!("failed to {action}: {reason}"))
 }
 
-/// Decides what a service's spec gets for an image's name. A registry that does not answer only
-/// costs a warning, as with Docker's client. A name that nodes disagree on is an error.
+/// Resolves an image name to the reference that a service's spec should use. An unresponsive
+/// registry only causes a warning, as with Docker's client. It is an error if nodes have different
+/// images under the name.
 async fn pin(api: Api, call: V1<ImageQuery>) -> ApiResult<PinnedImage> {
-    // Only a manager can use the answer, so a worker must not keep its user waiting for a registry.
+    // Only a manager can use the result, so on a worker, fail now instead of making the user wait
+    // for a registry.
     require_manager(&api)?;
     // An invalid name is left to the validation of the spec.
     let Ok(reference) = Reference::parse(&call.query.name) else {
@@ -114,8 +116,9 @@ async fn pin(api: Api, call: V1<ImageQuery>) -> ApiResult<PinnedImage> {
     }
 }
 
-/// A name with a digest stays as it is. Its platforms are looked up only if the nodes differ, so
-/// that no other cluster waits for a registry here. The leader warns of a spec that lacks them.
+/// Handles a name with a digest, which is kept unchanged. Its platforms are looked up only if the
+/// nodes have different platforms, so that a single-platform cluster never waits for a registry
+/// here. The leader warns about a spec that lacks the platforms.
 async fn with_platforms(api: &Api, name: String, auth: Option<RegistryAuth>) -> PinnedImage {
     let nodes = api.control.known_nodes();
     let platforms: Vec<_> = nodes.iter().filter_map(Node::platform).collect();

@@ -1,7 +1,7 @@
 //! The histories of usage and of requests, and the disk of any node.
 //!
-//! A manager finds the nodes in its own copy of the store. A full disk may be the reason why there
-//! is no quorum.
+//! A manager looks the nodes up in its own copy of the store, which needs no quorum. That matters
+//! because a full disk may be the reason why there is no quorum.
 
 use crate::caller::Permission::{Read, Write};
 use crate::cluster::{self, require_manager};
@@ -57,8 +57,8 @@ async fn history(api: Api, call: V1<UsageQuery>) -> ApiResult<UsageHistory> {
     Ok(UsageHistory { silent_nodes, ..merge(&question.query, answers) })
 }
 
-/// What the caller may have of `select`. Nodes know only labels, so the leader says which services
-/// are meant.
+/// Restricts `select` to what the caller may see. Nodes know only labels, so the leader determines
+/// which services are included.
 async fn confined(api: &Api, select: Select) -> ApiResult<Select> {
     if api.caller.access.sees(None) && !matches!(select, Select::Container(_)) {
         return Ok(select);
@@ -100,7 +100,8 @@ async fn traffic(api: Api, call: V1<TrafficQuery>) -> ApiResult<RouteTraffic> {
     Ok(RouteTraffic { silent_nodes, ..requests::merge(&question.query, shares) })
 }
 
-/// The answers with the names of their nodes, and the nodes that gave none.
+/// Queries each node. Returns the responses with their nodes' names, and the nodes that did not
+/// respond.
 async fn ask_each<Q: NodeQuery>(
     api: &Api,
     nodes: &[Node],

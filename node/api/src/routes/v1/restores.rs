@@ -1,5 +1,5 @@
-//! Getting data back from backups. The leader chooses: this only brings it the lists that it asks
-//! for.
+//! Restores data from backups. The leader chooses the backups. This module only fetches the backup
+//! lists that the leader asks for.
 
 use super::cluster_volumes::{find, node_id, operation_id};
 use crate::caller::Permission::Write;
@@ -36,8 +36,8 @@ use std::io;
 const ROUNDS_MAX: usize = 4;
 const PATH_BYTES_MAX: usize = 4_096;
 
-/// All of these need the right to write, because the caller chooses the server that a secret's
-/// credentials go to.
+/// All of these routes need write permission, because the caller chooses the server to which a
+/// secret's credentials are sent.
 pub(super) fn routes() -> Vec<Route> {
     vec![
         v1(&wire::RESTORE, Write.deployer(), restore),
@@ -136,7 +136,7 @@ async fn find_if_known(api: &Api, text: &str) -> ApiResult<Found> {
     }
 }
 
-/// The request for the leader, without any list.
+/// Builds the initial request for the leader, which contains no backup lists yet.
 async fn request(
     api: &Api,
     id: OperationId,
@@ -186,7 +186,8 @@ fn location(from: Option<String>, source: Option<&Found>) -> ApiResult<String> {
     })
 }
 
-/// Asks the leader until it has all lists. Returns its decisions and its notes.
+/// Repeats the request until the leader has all the backup lists that it needs. Returns the
+/// leader's decisions and notes.
 async fn decide(api: &Api, mut request: RestoreVolumes) -> ApiResult<(Vec<Decision>, Vec<String>)> {
     for _ in 0..ROUNDS_MAX {
         let (keys, now) = match ask(api, request.clone()).await? {
@@ -231,7 +232,8 @@ async fn backups(api: Api, call: V1<volume::BackupsQuery>) -> ApiResult<Vec<volu
     let volume::BackupsQuery { from, secret, volume, node } = call.query;
     let source = match volume {
         Some(text) => Some(match find_if_known(&api, &text).await {
-            // A name that several nodes have stands for all their volumes.
+            // If several nodes have a volume with this name, the name refers to all of those
+            // volumes.
             Err(err)
                 if err.status() == StatusCode::BAD_REQUEST
                     && from.is_some()
@@ -343,7 +345,8 @@ async fn file(State(api): State<Api>, uri: Uri) -> ApiResult {
     let key = ListKey { repository: repository.clone(), volume: Some(source.0.name) };
     let credentials = ask(&api, GetBackupCredentials(repository.clone())).await?;
     let query = FileQuery { repository, credentials, snapshot: backup.snapshot.clone(), path };
-    // The first chunk is awaited, so that a missing file is an ordinary error.
+    // Wait for the first chunk before responding, so that a missing file yields an ordinary error
+    // response.
     let open = async |node_id| {
         let mut parts = api.nodes().open(Some(node_id), ReadBackupFile(query.clone())).await?;
         Ok((next_chunk(&mut parts).await?, parts))
@@ -357,7 +360,8 @@ async fn file(State(api): State<Api>, uri: Uri) -> ApiResult {
     Ok((headers, file_body(first, parts)).into_response())
 }
 
-/// A failure breaks the body off, so that no client takes a part of the file for all of it.
+/// Returns the file as a response body. A failure aborts the body, so that no client mistakes a
+/// truncated file for a complete one.
 fn file_body(first: Option<Vec<u8>>, parts: Call<ReadBackupFile>) -> Body {
     let Some(first) = first else { return Body::empty() };
     let rest = stream::try_unfold(parts, |mut parts| async move {
@@ -370,7 +374,7 @@ fn file_body(first: Option<Vec<u8>>, parts: Call<ReadBackupFile>) -> Body {
     Body::from_stream(stream::iter([Ok(first)]).chain(rest))
 }
 
-/// `None` once the node has said that the file is whole.
+/// Returns the next chunk, or `None` once the node has confirmed that the file is complete.
 async fn next_chunk(parts: &mut Call<ReadBackupFile>) -> Result<Option<Vec<u8>>, RpcError> {
     match parts.receive().await? {
         Some(FilePart::Bytes(chunk)) => Ok(Some(chunk)),

@@ -1,4 +1,4 @@
-//! New data for a secret or a config, which Docker's own route refuses.
+//! Updates the data of a secret or a config, which Docker's own route does not allow.
 
 use crate::caller::Permission::Write;
 use crate::edge::table::Route;

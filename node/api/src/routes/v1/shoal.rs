@@ -25,7 +25,7 @@ use shoal_transport::{JoinToken, ca};
 use shoal_wire::v1::{cluster as wire, image, mesh, plan, service, usage};
 use std::time::Duration;
 
-/// How many times a network check asks again while a change is on its way to a node.
+/// How many times a network check is retried while a change has not yet reached a node.
 const CATCH_UP_ROUNDS: usize = 20;
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 
@@ -228,8 +228,8 @@ fn is_behind(view: &NodeNetworkView) -> bool {
     view.applied.is_some_and(|applied| applied < view.wanted)
 }
 
-/// Copies `applied` from `later` for each node that is behind. The version that the node has to
-/// reach is not updated, or a busy cluster would never reach it.
+/// Copies `applied` from `later` for each node that is behind. The target version that the node has
+/// to reach is not updated. Otherwise, in a busy cluster, the node would never catch up.
 fn catch_up(known: &mut [NodeNetworkView], later: &[NodeNetworkView]) {
     for view in known.iter_mut().filter(|view| is_behind(view)) {
         if let Some(now) = later.iter().find(|now| now.node_id == view.node_id) {

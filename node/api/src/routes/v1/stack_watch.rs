@@ -1,7 +1,7 @@
-//! The watch of a stack: all that a client shows during a deployment, in one answer.
+//! The stack watch: streams everything that a client displays during a deployment, in one response.
 //!
-//! The client may be far away. So this manager, which is near the leader, asks the questions about
-//! each service.
+//! The client may have a high-latency connection. So this manager, which is close to the leader,
+//! makes the per-service queries on the client's behalf.
 
 use super::shoal::{explanation_of, second_copy_of};
 use crate::caller::Permission::ReadSensitive;
@@ -29,16 +29,18 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-/// The least time between two looks at the stack, so that a burst of changes counts as one.
+/// The minimum interval between two polls of the stack, so that a burst of changes is handled at
+/// once.
 const SPACING: Duration = Duration::from_millis(50);
-/// Not every change is announced, so there is a look after this time anyway.
+/// Not every change triggers a notification, so the stack is polled at least this often.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 /// A line is repeated after this time, so that both ends notice a dead connection.
 const REPEAT_PERIOD: Duration = Duration::from_secs(1);
-/// A service that converges sooner is never explained.
+/// How long to wait before asking for an explanation of a service's state. A service that converges
+/// sooner gets none.
 const FIRST_EXPLANATION_AFTER: Duration = Duration::from_secs(2);
 const EXPLANATION_PERIOD: Duration = Duration::from_secs(1);
-/// The services about which one watch asks the leader at a time.
+/// The maximum number of services about which one watch queries the leader concurrently.
 const QUESTIONS_AT_ONCE_MAX: usize = 8;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -49,7 +51,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn watch(State(api): State<Api>, Path(stack): Path<String>, uri: Uri) -> ApiResult {
     query::<()>(&uri)?;
-    // Subscribing before the first look means that no change falls between the two.
+    // Subscribe before the first poll, so that no change between the two is missed.
     let request = WatchRequest {
         kinds: [WatchKind::Service, WatchKind::Task].into(),
         service_id: None,
@@ -66,8 +68,8 @@ async fn watch(State(api): State<Api>, Path(stack): Path<String>, uri: Uri) -> A
     Ok(v1_lines(&api, stream::iter([first]).chain(later).boxed()))
 }
 
-/// One item for each change. If the watch breaks, the stream falls silent, and the looks go by
-/// time.
+/// Returns a stream with one item for each change. If the watch breaks, the stream yields nothing
+/// more, and polling continues on the timer alone.
 fn announcements(api: &Api, request: WatchRequest) -> ApiResult<BoxStream<'static, ()>> {
     Ok(cluster::watch(api, request)?.map(drop).chain(stream::pending()).boxed())
 }
@@ -90,8 +92,8 @@ struct Known {
 }
 
 impl Follower {
-    /// The line after `last`. `None` ends the stream; a client that wants more asks again, and gets
-    /// the error then.
+    /// Returns the line that follows `last`. `None` ends the stream. A client that wants more sends
+    /// a new request, and gets the error from that request.
     async fn next(&mut self, last: &StackUpdate) -> Option<StackUpdate> {
         if !is_under_way(&last.status) && !awaits_copy(last) {
             return None;
@@ -136,8 +138,8 @@ impl Follower {
     }
 }
 
-/// Asks what is due about one service. The answers only feed messages, so a question that fails
-/// does not end the watch.
+/// Makes the queries that are due for one service. The results are used only for messages, so a
+/// failed query does not end the watch.
 async fn learn(
     api: &Api,
     turns: &Semaphore,

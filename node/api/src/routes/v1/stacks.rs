@@ -1,5 +1,5 @@
-//! Stacks, and the progress of services. The leader decides everything: this only converts, and
-//! sends in pieces.
+//! Routes for stacks and the progress of services. The leader makes all decisions. This module only
+//! converts requests, and sends them in batches.
 
 use super::binds;
 use super::rollouts::write_plan;
@@ -43,7 +43,8 @@ use shoal_wire::v1::progress::{PROGRESS, Progress};
 use shoal_wire::v1::stack as wire;
 use std::collections::BTreeSet;
 
-/// The nodes that are asked for probes, one after the other, until one has a proxy.
+/// The maximum number of nodes that are asked for probes, one after the other, until one of them
+/// has a proxy.
 const PROBING_NODES_MAX: usize = 20;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -275,8 +276,8 @@ async fn deploy(State(api): State<Api>, Path(name): Path<String>, body: Body) ->
     Ok(Json(answer(id, deployed, reader.warnings, &reader.networks)).into_response())
 }
 
-/// Sends a version, of which `pieces` are the first items, until the leader has all the lists of
-/// backups that it needs.
+/// Sends a version to the leader, staging `pieces` as its first items. Repeats this until the
+/// leader has all the backup lists that it needs.
 async fn commit(
     api: &Api,
     pieces: &[Vec<Item>],

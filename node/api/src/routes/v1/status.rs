@@ -1,4 +1,4 @@
-//! What is wrong: once, and as a stream.
+//! The status report of current problems, as a single response or as a stream.
 
 use crate::caller::Permission::Read;
 use crate::edge::table::Route;
@@ -15,7 +15,7 @@ use shoal_wire::v1::status::{STATUS, Status, WATCH_STATUS};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The stream repeats the status at least this often, so that its counts follow and both ends
+/// The stream repeats the status at least this often, so that its counts stay current and both ends
 /// notice a dead connection.
 const REPEAT_PERIOD: Duration = Duration::from_secs(10);
 /// The least time between two lines. Each costs a pass over all tasks.
@@ -47,7 +47,7 @@ async fn watch(State(api): State<Api>, uri: Uri) -> ApiResult {
         if let Some(changed) = changed {
             drop(tokio::join!(timeout(REPEAT_PERIOD, changed), sleep(SPACING)));
         }
-        // Subscribing before the reading means that no change falls between the two.
+        // Subscribe before reading the status, so that no change between the two is missed.
         let changed = api.status.status_changed();
         let line = Bytes::from(to_json(&status(&api).await.ok()?) + "\n");
         Some((line, (api, Some(changed))))

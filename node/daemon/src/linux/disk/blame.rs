@@ -1,33 +1,34 @@
-//! Decides who is filling a disk. Pure.
+//! Determines which containers are filling a disk. This module does no I/O.
 
 use super::level::Level;
 use shoal_model::cluster::node::DiskRemedy;
 use shoal_model::task::priority::Priority;
 use std::cmp::Reverse;
 
-/// Bytes or inodes that a container has.
+/// The bytes or inodes that a container uses.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Share {
     pub(super) held: u64,
-    /// The part of `held` that the container has taken since disk space ran low.
+    /// The part of `held` that the container has added since disk space ran low.
     pub(super) growth: u64,
     /// Whether the container has contributed to the latest drop in free space.
     pub(super) is_current: bool,
 }
 
-/// Who makes the layer of a task with data grow.
+/// The process that is growing the writable layer of a task with data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LayerWriter {
-    /// The writing may be over already.
+    /// The writer is unknown, and may have finished already.
     Unknown,
-    /// Perhaps an exec, such as a dump of a database.
+    /// The writer may be an exec, such as a database dump.
     Exec,
-    /// The task itself: it endangered others at its last count too, and has grown without an exec.
+    /// The writer is the task itself: it also endangered other containers at the previous
+    /// measurement, and has since grown without an exec.
     Task,
 }
 
-/// What is ended when a task with data fills the disk: its execs, or the task itself. Each variant
-/// has the task's index among the suspects.
+/// What to stop when a task with data fills the disk: its execs, or the task itself. Each variant
+/// contains the task's index in the list of suspects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LastResort {
     KillExecs(usize),
@@ -40,12 +41,13 @@ pub(super) struct Suspect {
     /// `None` for a plain container.
     pub(super) rank: Option<Priority>,
     pub(super) files: Share,
-    /// The part of `files` that has a name, with only the growth that is proven. Databases sort in
-    /// files without a name, and free those on their own when a write fails.
+    /// The part of `files` that is not unlinked, with only the growth that is proven. Unlinked
+    /// files are excluded because databases use them for sorting, and free them automatically when
+    /// a write fails.
     pub(super) layer: Share,
     pub(super) writer: LayerWriter,
     pub(super) log: Share,
-    /// Whether another container that runs has data on the disk.
+    /// Whether another running container has data on the disk.
     pub(super) is_beside_data: bool,
 }
 
@@ -54,8 +56,9 @@ impl Suspect {
         self.share().growth > level.floor / 64
     }
 
-    /// Whether it is a task with data whose layer threatens the data of others: the layer is larger
-    /// than the floor, and has had a real part in the shortage.
+    /// Returns whether this is a task with data whose writable layer endangers other containers'
+    /// data. That is the case if the layer is larger than the floor (the space reserved for data),
+    /// and has contributed significantly to the shortage.
     pub(super) fn endangers_others(&self, level: Level, is_fast: bool) -> bool {
         self.rank == Some(Priority::WithData)
             && self.is_beside_data
@@ -84,8 +87,9 @@ pub(super) fn may_stop(rank: Option<Priority>) -> bool {
 }
 
 /// Estimates the growth of a container that has not been measured before, from the size of its
-/// `fresh` files. They may only have been rewritten, so the estimate is at most the space that the
-/// disk has `lost` in that time. It is zero if they explain only a small part of that loss.
+/// `fresh` files. Those files may only have been rewritten, so the estimate is capped at the free
+/// space that the disk has `lost` in the same time. The estimate is zero if the files explain only
+/// a small part of that loss.
 pub(super) fn first_growth(fresh: u64, lost: u64) -> u64 {
     if fresh >= lost / 8 { fresh.min(lost) } else { 0 }
 }
@@ -99,13 +103,13 @@ pub(super) fn fillers(suspects: &[Suspect], level: Level) -> Vec<usize> {
     if found.iter().any(|(_, it)| it.share().is_current) {
         found.retain(|(_, it)| it.share().is_current);
     }
-    // Stopping one that grows much more slowly than another would not help.
+    // Stopping a container that grows much more slowly than another would not help.
     let most = found.iter().map(|(_, it)| it.share().growth).max().unwrap_or(0);
     found.retain(|(_, it)| it.share().growth >= most / 4);
     let held: u64 = found.iter().map(|(_, it)| it.share().held).sum();
     let growth: u64 = found.iter().map(|(_, it)| it.share().growth).sum();
-    // Above the floor, the growing containers are left alone while their combined growth would fit
-    // into the free space once more.
+    // While free space is above the floor, the growing containers are left alone as long as they
+    // could repeat their combined growth without filling the disk.
     let is_danger = level.free < level.floor || growth >= level.free;
     if !is_danger || held < level.floor / 4 {
         return Vec::new();
@@ -114,8 +118,9 @@ pub(super) fn fillers(suspects: &[Suspect], level: Level) -> Vec<usize> {
     found.into_iter().map(|(at, _)| at).collect()
 }
 
-/// The one task with data among the [`fillers`] that has to be stopped, if any. It may use half of
-/// the floor, unless it is so fast that the node could not stop it in time then.
+/// Returns the one task with data among the [`fillers`] that has to be stopped, if any. Such a task
+/// may use up half of the floor first, unless it writes so fast that the node could then not stop
+/// it in time.
 pub(super) fn last_resort(suspects: &[Suspect], level: Level, is_fast: bool) -> Option<LastResort> {
     let limit = if is_fast { level.floor } else { level.floor / 2 };
     let found = fillers(suspects, level).into_iter();
@@ -124,8 +129,8 @@ pub(super) fn last_resort(suspects: &[Suspect], level: Level, is_fast: bool) -> 
     if level.free >= limit || !suspects[worst].endangers_others(level, is_fast) {
         return None;
     }
-    // On a disk this full the task's own writes fail too, and only a stop frees its layer, so it is
-    // stopped whoever the writer is.
+    // On a disk this full, the task's own writes fail too, and only stopping the task frees its
+    // layer. So the task is stopped regardless of which process is writing.
     let is_full = level.free < level.floor / 64;
     match suspects[worst].writer {
         LayerWriter::Unknown if !is_full => None,

@@ -1,8 +1,8 @@
 //! Reserves the last free space of a disk for application data.
 //!
-//! A thread polls the free space, more often as it shrinks. On an alarm, the containers are
-//! measured, and those that fill the disk are stopped or cleaned up. The daemon's own bulk writes
-//! ask for permission first.
+//! A thread polls the free space, more often as it shrinks. When it raises an alarm, the containers
+//! are measured, and those that are filling the disk are stopped or cleaned up. The daemon's own
+//! bulk writes must request permission first.
 
 use super::blame::{
     LastResort, LayerWriter, Share, Suspect, fillers, first_growth, last_resort, may_stop,
@@ -34,20 +34,21 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// About the longest time from a reading of the disk to the response.
+/// The approximate maximum delay between reading the disk's free space and reacting to it.
 const ALARM_DELAY: Duration = Duration::from_millis(200);
-/// A shim thaws its container after this long, whatever becomes of the daemon.
+/// A shim thaws its frozen container after this long, even if the daemon has died or hangs.
 const HOLD_MAX: Duration = Duration::from_secs(30);
-/// How long [`Guard::brake`] freezes a container, which may be innocent.
+/// How long [`Guard::brake`] freezes a container that may not be the one filling the disk.
 const BRAKE_MAX: Duration = Duration::from_secs(2);
-/// How long the guard waits for a freeze. A start or a long write can delay one.
+/// How long the guard waits for a container to freeze. A container start or a long write can delay
+/// the freeze.
 const HOLD_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a writer waits for the removal of caches and old releases.
 const CLEANING_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The most bulk writes that may wait at once for space to be freed.
 const WAITING_WRITES_MAX: usize = 256;
 
-/// The guard of the disk that has the containers.
+/// Protects the free space on the disk that stores the containers.
 pub(super) struct Guard {
     engine: EngineHandle,
     spread: Spread,
@@ -61,7 +62,8 @@ struct Baseline {
     files: u64,
     layer: u64,
     log: u64,
-    /// The size of its layer at the last count, if it endangered others then and had no exec.
+    /// The size of the container's layer at the last measurement, if the container endangered
+    /// others at that time and had no exec.
     suspected_at: Option<u64>,
 }
 
@@ -76,9 +78,10 @@ struct Measured {
 }
 
 impl Baseline {
-    /// The baseline for the next measurement. Once a filler `is_found`, the growth of files and log
-    /// is counted from zero again, or it would hide the next filler. The layer's growth keeps
-    /// adding up, because a task with data is reported long before it is stopped.
+    /// Returns the baseline for the next measurement. If a container that fills the disk
+    /// `is_found`, the growth of the files and the log restarts from zero, because the old growth
+    /// would hide the next such container. The layer's growth keeps accumulating, because a task
+    /// with data is reported long before it is stopped.
     fn after(suspect: Suspect, alarm: Alarm, is_found: bool) -> Self {
         let Suspect { files, layer, log, writer, .. } = suspect;
         let is_suspected =
@@ -128,9 +131,10 @@ impl Guard {
         }
     }
 
-    /// Runs beside [`Self::respond`], which can't see a filler that begins after its count. If the
-    /// disk still fills fast, this freezes the containers without data that have just started, and
-    /// all of them once half of the floor is gone. Never returns.
+    /// Runs concurrently with [`Self::respond`], which misses any container that starts filling the
+    /// disk after the measurement. If the disk is still filling fast, this freezes the containers
+    /// without data that have just started. Once half of the floor is used up, it freezes all
+    /// containers without data. Never returns.
     async fn brake(&self, mut alarms: watch::Receiver<Option<Alarm>>) {
         let mut holds = JoinSet::new();
         while alarms.changed().await.is_ok() {
@@ -174,7 +178,7 @@ impl Guard {
         tracing::debug!(?alarm, ?level, ?suspects, ?found, "the disk is running out of space");
         let stops = found.iter().any(|at| suspects[*at].remedy() == DiskRemedy::Stopped)
             || last_resort(&suspects, level, alarm.is_fast).is_some();
-        // Caches and old releases, which can be made again, are removed before any container is
+        // Caches and old releases can be recreated, so they are removed before any container is
         // stopped, provided that half of the floor is still free for data.
         if stops && level.free >= level.floor / 2 {
             for one in &mut running {
@@ -192,8 +196,8 @@ impl Guard {
             .filter(|it| it.is_whole)
             .map(|it| (it.info.id, Baseline::after(it.suspect, alarm, !found.is_empty())))
             .collect();
-        // Containers with the same remedy and priority are dealt with together, or the others would
-        // take the space that the first one frees.
+        // Containers with the same remedy and priority are handled together. Otherwise the
+        // remaining ones would use up the space that the first one frees.
         let turn = |at: usize| (suspects[at].remedy(), suspects[at].rank);
         let groups: Vec<&[usize]> = found.chunk_by(|a, b| turn(*a) == turn(*b)).collect();
         for group in groups {
@@ -217,7 +221,7 @@ impl Guard {
         }
     }
 
-    /// Lets a task shut down in good order, for as long as the disk can afford that.
+    /// Lets a task shut down gracefully, for as long as enough disk space remains.
     async fn ask_to_stop(&self, id: ContainerId, alarm: Alarm) {
         let Level { free, floor, .. } = self.level(alarm);
         let least = free.saturating_sub(floor / 4).max(floor / 4);
@@ -239,9 +243,9 @@ impl Guard {
         }
     }
 
-    /// Measures a container's use of the disk. A fast writer would fill the disk meanwhile, so it
-    /// is frozen. One that turns out not to grow is thawed at once. A task with data is frozen only
-    /// after its measurement has shown that it endangers others.
+    /// Measures a container's disk usage. A fast writer would fill the disk during the measurement,
+    /// so the container is frozen. It is thawed immediately if it turns out not to be growing. A
+    /// task with data is frozen only after its measurement has shown that it endangers others.
     async fn measure(
         &self,
         info: Arc<ContainerInfo>,
@@ -258,7 +262,8 @@ impl Guard {
             Footprint::of(&own, &root, ages, alarm.time_to_count())
         });
         let Footprint { files, layer, log, is_whole } = measuring.await.unwrap_or_default();
-        // A count that ran out of time has missed files, and can't be compared with another.
+        // A measurement that timed out has missed files, so it can't be compared with another
+        // measurement.
         let baseline = baseline.filter(|_| is_whole);
         let lost = alarm.peak.saturating_sub(self.level(alarm).free);
         let amount = |of: DiskAmount| match alarm.level.kind {
@@ -303,16 +308,16 @@ impl Guard {
         timeout(HOLD_WAIT_MAX, self.engine.hold_up(info.id, HOLD_MAX)).await.ok()?
     }
 
-    /// Removes the files or the log of a task's ended container, if they are large and disk space
-    /// is low. Such a container never runs again, and may have ended because it filled the disk.
+    /// Removes the files or the log of a task's exited container, if they are large and disk space
+    /// is low. Such a container never runs again, and may have exited because it filled the disk.
     async fn clear_ended(&self, task: &Measured, alarm: Alarm) {
         let (Suspect { rank, files, log, .. }, floor) = (task.suspect, alarm.level.floor);
         let floors = if alarm.is_fast { 2 } else { 1 };
         let is_due = if may_stop(rank) {
             files.held >= floor / 8 && self.is_below(alarm, floors)
         } else {
-            // Somebody may want to copy files out of the ended container of a task with data, so
-            // they are removed only if it has filled the disk.
+            // A user may want to copy files out of the exited container of a task with data, so its
+            // files are removed only if it has filled the disk.
             files.held >= floor && task.suspect.layer.growth >= floor / 4 && self.is_below(alarm, 1)
         };
         if is_due {
@@ -347,7 +352,7 @@ impl Guard {
         }
     }
 
-    /// Answers the bulk writes that have come to the floor.
+    /// Grants or denies the bulk writes that are waiting because free space has reached the floor.
     async fn admit_writes(&self) {
         let (ask, mut waiting) = mpsc::channel(WAITING_WRITES_MAX);
         let path = self.path.clone();
@@ -387,8 +392,9 @@ impl Guard {
         !self.with_data(all).is_empty()
     }
 
-    /// The containers that have data on the guarded disk. A bind of a task counts wherever it is,
-    /// because a look at it could hang on a file server that is down.
+    /// Returns the containers that have data on the guarded disk. A task's bind mount is counted
+    /// without checking which disk it is on, because that check could hang on a file server that is
+    /// down.
     fn with_data<'a>(&self, all: &'a [Arc<ContainerInfo>]) -> Vec<&'a Arc<ContainerInfo>> {
         let size = |path: &Path| statvfs(path).ok().map(|disk| disk.blocks());
         let has_volumes =
@@ -403,19 +409,19 @@ impl Guard {
         found.collect()
     }
 
-    /// The present level of what the alarm is about.
+    /// Returns the current level of the resource (bytes or inodes) that the alarm is about.
     fn level(&self, alarm: Alarm) -> Level {
         let mut levels = Level::read(&self.path).into_iter().flatten();
         levels.find(|level| level.kind == alarm.level.kind).unwrap_or(alarm.level)
     }
 
-    /// Whether less than so many times the floor is free now.
+    /// Returns whether the free amount is now less than `floors` times the floor.
     fn is_below(&self, alarm: Alarm, floors: u64) -> bool {
         self.level(alarm).free < floors * alarm.level.floor
     }
 }
 
-/// Sends the alarms about space and about inodes, until nobody listens.
+/// Polls the disk and sends the alarms for space and for inodes, until no receiver is left.
 fn read_levels(path: &Path, alarms: &[watch::Sender<Option<Alarm>>; 2]) {
     if let Err(err) = priority::set(shoal_raft::Priority::Realtime) {
         tracing::debug!(%err, "the disk monitor runs at normal priority");
@@ -434,12 +440,12 @@ fn read_levels(path: &Path, alarms: &[watch::Sender<Option<Alarm>>; 2]) {
     }
 }
 
-/// Whether a bulk write to `file` may proceed. Blocks while space is freed on the disk of
-/// `guarded`.
+/// Returns whether a bulk write to `file` may proceed. Blocks while space is being freed on the
+/// disk that contains `guarded`.
 fn may_write(file: BorrowedFd<'_>, guarded: &Path, ask: &mpsc::Sender<SyncSender<bool>>) -> bool {
     let Ok(disk) = fstatvfs(file) else { return true };
-    // The disks are compared by size, because an overlayfs has its own device number, but reports
-    // the size of the disk below it.
+    // The disks are compared by size rather than by device number, because an overlayfs has its own
+    // device number but reports the size of the underlying disk.
     let is_guarded = || statvfs(guarded).is_ok_and(|own| own.blocks() == disk.blocks());
     if Level::of(&disk).into_iter().all(Level::has_space_for_chores) || !is_guarded() {
         return true;

@@ -1,8 +1,8 @@
-//! How full a disk is, and when that is an alarm. Only [`Level::read`] is not pure.
+//! How full a disk is, and when to raise an alarm. Only [`Level::read`] does I/O.
 //!
-//! The *floor* is the last free space of a disk, which is reserved for application data. All
-//! thresholds are multiples or parts of it, so that they fit disks of any size, and inodes as well
-//! as bytes.
+//! The *floor* is the last free space on a disk, which is reserved for application data. All
+//! thresholds are multiples or fractions of the floor, so that they work for disks of any size, and
+//! for inodes as well as bytes.
 
 use nix::sys::statvfs::{Statvfs, statvfs};
 use shoal_model::cluster::node::DiskShortage;
@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Duration;
 
-/// How far back an alarm looks for what has used up the space.
+/// The time window in which an alarm looks for the writes that used up the space.
 pub(super) const LATELY: Duration = Duration::from_secs(10);
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(10);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -19,12 +19,13 @@ const REPEAT_PERIOD: Duration = Duration::from_secs(60);
 /// A disk that will be full within this time is filling fast.
 const FAST: Duration = Duration::from_secs(2);
 
-/// The bytes or the inodes of a file system, as a process without privileges has them.
+/// The bytes or the inodes of a file system, as available to an unprivileged process.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Level {
     pub(super) kind: DiskShortage,
     pub(super) free: u64,
-    /// This much is kept for data. It is zero for the inodes of btrfs, which has no fixed number.
+    /// The amount reserved for application data. It is zero for the inodes of btrfs, which has no
+    /// fixed number of inodes.
     pub(super) floor: u64,
 }
 
@@ -51,13 +52,14 @@ impl Level {
         ]
     }
 
-    /// Whether there is space for the daemon's own bulk writes. They stop a little above the floor,
-    /// before any task has to.
+    /// Returns whether there is space for the daemon's own bulk writes. These writes stop slightly
+    /// above the floor, before any task has to be stopped.
     pub(super) const fn has_space_for_chores(self) -> bool {
         self.free >= self.floor + self.floor / 8
     }
 
-    /// The time in which even the fastest writer can't get to the floor.
+    /// Returns the delay until the next reading, chosen so that even the fastest writer can't reach
+    /// the floor in that time.
     pub(super) fn pause(self) -> Duration {
         let most_per_ms = match self.kind {
             _ if self.floor == 0 => return PAUSE_MAX,
@@ -69,22 +71,23 @@ impl Level {
     }
 }
 
-/// The disk is below its floor, or is about to be.
+/// An alarm that the disk's free space is below its floor, or is about to be.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Alarm {
     pub(super) level: Level,
-    /// The most that was free within [`LATELY`].
+    /// The largest free amount within the last [`LATELY`].
     pub(super) peak: u64,
     /// Whether the disk will be full within [`FAST`] at this rate.
     pub(super) is_fast: bool,
-    /// The time in which the last quarter of a floor was taken, and [`LATELY`] at most.
+    /// The time that it took to use up the last quarter of a floor, capped at [`LATELY`].
     pub(super) last_fall: Duration,
-    /// Changes whenever the disk has had enough free space in between.
+    /// Identifies the current shortage. The number changes whenever the disk has had enough free
+    /// space between two alarms.
     pub(super) episode: u64,
 }
 
 impl Alarm {
-    /// How long files may be counted: a quarter of the time in which the disk will be full.
+    /// Returns the time limit for counting files: a quarter of the time until the disk is full.
     pub(super) fn time_to_count(self) -> Duration {
         let lost = self.peak.saturating_sub(self.level.free).max(1);
         let until_full =
@@ -93,19 +96,20 @@ impl Alarm {
     }
 }
 
-/// Turns the readings of one kind into alarms.
+/// Turns the readings of one resource (bytes or inodes) into alarms.
 #[derive(Default)]
 pub(super) struct Trend {
     /// The time and the free amount of each reading within [`LATELY`], oldest first.
     readings: VecDeque<(Duration, u64)>,
-    /// The time of the last alarm, and the most that was free since.
+    /// The time of the last alarm, and the largest free amount since then.
     last: Option<(Duration, u64)>,
     episode: u64,
 }
 
 impl Trend {
-    /// A reading is an alarm below the floor, or below twice the floor if the disk fills fast. The
-    /// next alarm comes when another eighth of the floor is gone, or after [`REPEAT_PERIOD`].
+    /// Processes a reading. It raises an alarm if the free amount is below the floor, or below
+    /// twice the floor while the disk is filling fast. The next alarm is raised when another eighth
+    /// of the floor is used up, or after [`REPEAT_PERIOD`].
     pub(super) fn take(&mut self, level: Level, now: Duration) -> Option<Alarm> {
         let Level { free, floor, .. } = level;
         while self.readings.front().is_some_and(|(at, _)| *at + LATELY < now) {

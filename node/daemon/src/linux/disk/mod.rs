@@ -1,7 +1,7 @@
-//! Watches whether the data root is nearly out of space or inodes, and frees what can be made
-//! again.
+//! Watches whether the data root is nearly out of space or inodes, and deletes data that can be
+//! recreated.
 //!
-//! It never touches a volume, a plain container, or an image that no service has had. See
+//! It never touches a volume, a plain container, or an image that no service has used. See
 //! docs/reference/disk.md.
 
 mod blame;
@@ -25,19 +25,19 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 const WATCH_PERIOD: Duration = Duration::from_secs(1);
-/// The time between two clean-ups grows to this while a shortage lasts. The first ones may find no
-/// leader, as after a reboot.
+/// While a shortage lasts, the interval between cleanups grows to this maximum. The first cleanups
+/// may find no leader, for example after a reboot.
 const CLEAN_PERIOD: Duration = Duration::from_secs(60);
-/// Time between two looks at the reserve.
+/// The interval between checks of the disk space reserve.
 const RESERVE_PERIOD: Duration = Duration::from_secs(30);
-/// A disk with this much free space never counts as nearly full, however small a share of it that
-/// is.
+/// A disk with this much free space never counts as nearly full, however small a percentage of the
+/// disk that is.
 const ENOUGH_BYTES: u64 = 10 << 30;
 const ENOUGH_INODES: u64 = 500_000;
 /// The directories of the data root that grow. Each may be a file system of its own.
 const DIRECTORIES: [&str; 4] = ["", "containers", "images", "volumes"];
 
-/// The disk of one data root. Clones share what was last seen.
+/// Watches the disk of one data root. Clones share the latest readings.
 #[derive(Clone)]
 pub(crate) struct DiskWatch {
     data_root: PathBuf,
@@ -67,7 +67,7 @@ impl DiskWatch {
         disk
     }
 
-    /// The present shortage, and every change of it.
+    /// Returns a receiver for the current shortage and its changes.
     pub(crate) fn shortage(&self) -> watch::Receiver<Option<DiskShortage>> {
         self.shortage.subscribe()
     }
@@ -139,7 +139,8 @@ impl DiskWatch {
     }
 }
 
-/// What the file systems of `data_root` are nearly out of. This call blocks.
+/// Returns which resource the file systems of `data_root` are nearly out of, if any. This call
+/// blocks.
 pub(crate) fn disk_shortage(
     data_root: &Path,
     min_free_percent: u8,
@@ -147,7 +148,8 @@ pub(crate) fn disk_shortage(
 ) -> Option<DiskShortage> {
     DIRECTORIES.iter().find_map(|name| {
         let disk = nix::sys::statvfs::statvfs(&data_root.join(name)).ok()?;
-        // On a very small disk, the space that is reserved for data is more than the minimum.
+        // On a very small disk, the floor that is reserved for data exceeds the minimum free
+        // percentage, so the floor is checked too.
         let at_floor = Level::of(&disk).into_iter().find(|level| {
             if was_short { !level.has_space_for_chores() } else { level.free < level.floor }
         });

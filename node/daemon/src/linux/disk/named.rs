@@ -1,4 +1,4 @@
-//! Remembers who has filled the disk, for the conditions of the node.
+//! Remembers which containers have filled the disk, for reporting in the node's conditions.
 
 use parking_lot::Mutex;
 use shoal_engine::{ContainerInfo, EngineHandle};
@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a filler is named after the last time.
+/// How long a container is still reported after it last filled the disk.
 const NAMED_FOR: Duration = Duration::from_hours(1);
 
-/// The latest fillers, each with its last time. Clones share them.
+/// The containers that have recently filled the disk, each with the time when it last did so.
+/// Clones share this map.
 #[derive(Clone, Default)]
 pub(super) struct NamedFillers(Arc<Mutex<BTreeMap<DiskFiller, Instant>>>);
 
@@ -29,8 +30,8 @@ impl NamedFillers {
         if matches!(remedy, DiskRemedy::ExecKilled | DiskRemedy::Stopped) {
             all.remove(&DiskFiller { remedy: DiskRemedy::OnlyNamed, ..filler.clone() });
         }
-        // A build or a restore test is not remembered as a filler, because it reports its own
-        // failure, and is not restarted.
+        // A build or a restore test is not recorded as having filled the disk, because it reports
+        // its own failure and is not restarted.
         if info.rank() != Some(Priority::Chore) {
             all.insert(filler, Instant::now());
         }

@@ -1,7 +1,7 @@
-//! Recognises old releases by the node's events.
+//! Identifies the images of old releases from the node's event history.
 //!
-//! A node notes that an image is a release while a service has it. Version 0.2.0 made no such
-//! notes, but its events name the image of each task, and usually reach back for months.
+//! A node records an image as a release while a service uses it. Version 0.2.0 kept no such
+//! records, but its events contain the image of each task, and usually go back for months.
 
 use futures_util::StreamExt as _;
 use shoal_history::events::{Frame, Journal, Query};
@@ -12,8 +12,8 @@ use shoal_model::monitoring::event::{Event, EventType, SERVICE_NAME_LABEL};
 use shoal_model::primitives::error::chain;
 use std::collections::BTreeMap;
 
-/// Notes the images that tasks have had, once. What it can't read or note stays on the disk, and
-/// the next start of the daemon tries again.
+/// Records the images of past tasks as releases. This is done only once. Images that can't be read
+/// from the events or recorded stay on the disk, and the daemon retries at its next start.
 pub(crate) async fn note_past_releases(journal: Journal, store: ImageStore) {
     if !store.lacks_past_releases() {
         return;
@@ -36,13 +36,14 @@ pub(crate) async fn note_past_releases(journal: Journal, store: ImageStore) {
     }
 }
 
-/// The image and the service, if the event is about a new task. A manager has such events of all
-/// tasks, and a worker only of its own containers.
+/// Returns the image and the service if the event is about a new task. A manager has such events
+/// for all tasks, and a worker only for its own containers.
 fn release_of(event: &Event) -> Option<(Reference, String)> {
     let attribute = |key: &str| event.attributes.get(key).filter(|value| !value.is_empty());
     let is_of_task = match (event.kind, event.action.as_str()) {
         (EventType::Task, "assigned") => true,
-        // A plain container can inherit a task's labels from a committed image, but not its name.
+        // A plain container can inherit a task's labels from a committed image, but it can't
+        // inherit the task's name.
         (EventType::Container, "create") => {
             attribute("name")?.contains(attribute(TASK_ID_LABEL)?.as_str())
         }
@@ -50,7 +51,7 @@ fn release_of(event: &Event) -> Option<(Reference, String)> {
     };
     let image = Reference::parse(attribute("image").filter(|_| is_of_task)?).ok()?;
     let service = attribute(SERVICE_NAME_LABEL)?.clone();
-    // Only a name with a digest counts, because a tag alone may belong to another image by now.
+    // Only a reference with a digest counts, because a tag alone may point to another image by now.
     image.digest().is_some().then_some((image, service))
 }
 

@@ -18,15 +18,17 @@ use std::time::Duration;
 /// Longest wait for the engine to notice that a container's first process has ended.
 const END_WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// Where a path of a container is: a root and the path below it.
+/// The location of a container path: a root directory and the path below it.
 pub(super) struct RootedPath {
     pub(super) root: Root,
     pub(super) path: PathBuf,
     /// The name that clients see: the last component of the requested path.
     pub(super) name: String,
-    /// Device numbers of the volumes and binds. They are archived even if they live in memory.
+    /// The device numbers of the volumes and bind mounts. Their files are archived even if they are
+    /// on an in-memory file system.
     pub(super) devices: Vec<u64>,
-    /// How `root` shifts owners. Only the mounts of a running container do.
+    /// The id mapping that `root` applies to file owners. Only the mounts of a running container
+    /// have one.
     pub(super) id_map: Option<shoal_runtime::IdMap>,
 }
 
@@ -49,8 +51,8 @@ impl RootedPath {
     }
 }
 
-/// The container's state, and its root if it runs. The engine learns of an end a little late, and
-/// by then the id of the first process may be that of a process on the host.
+/// Returns the container's state, and its root directory if it is running. The engine learns of an
+/// exit slightly late, and by then the first process's pid may have been reused by a host process.
 pub(super) async fn current(
     env: &Env,
     entry: &Entry,
@@ -78,8 +80,8 @@ pub(super) async fn current(
     }
 }
 
-/// As in Docker, `/.` and `/` at the end of a path mean the directory itself, through a link if
-/// need be.
+/// As in Docker, a trailing `/.` or `/` means the directory itself, following a symlink if
+/// necessary.
 fn with_end(path: PathBuf, asked: &Path) -> PathBuf {
     let asked = asked.as_os_str().as_bytes();
     if asked.ends_with(b"/") || asked.ends_with(b"/.") { path.join(".") } else { path }

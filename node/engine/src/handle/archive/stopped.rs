@@ -2,8 +2,9 @@
 //! on them.
 //!
 //! A short-lived thread assembles the tree in a private mount namespace and returns a detached
-//! copy. The host never sees these mounts, and they end with the descriptor, even if the daemon is
-//! killed. Every mount point is resolved once, inside the root, and used by descriptor.
+//! copy. The host never sees these mounts, and they disappear when the descriptor is closed, even
+//! if the daemon is killed. Every mount point is resolved once, inside the root, and is then used
+//! by descriptor.
 
 use crate::config::mount::Submounts;
 use crate::container::start::check_source;
@@ -58,7 +59,8 @@ fn assemble(info: &ContainerInfo, lower: Vec<PathBuf>, access: Access) -> Result
     let scratch = info.upper_dir.with_file_name("work");
     let overlay = mount_layers(lower, &info.upper_dir, &scratch, access).map_err(failed)?;
     let root = Root::from_fd(overlay.try_clone().map_err(failed)?);
-    // The first start makes the working directory. Clients copy into it before that.
+    // The working directory is normally created by the first start, but clients copy files into it
+    // before that.
     let working_dir = Path::new("/").join(&info.config.working_dir);
     if info.state.started_at.is_none()
         && let Err(err) = root.open_or_create(&working_dir, true)
@@ -69,8 +71,8 @@ fn assemble(info: &ContainerInfo, lower: Vec<PathBuf>, access: Access) -> Result
     for (index, bind) in binds(info, access)?.iter().enumerate() {
         let tree = mount_bind(&root, bind, &scratch.join(index.to_string()));
         let tree = match tree {
-            // A mount without a usable mount point is skipped for reading. The container can't
-            // start then, so copying is the only way to rescue its files.
+            // For reading, a mount without a usable mount point is skipped. Such a container can't
+            // start, so copying is the only way to rescue its files.
             Err(err) if access == Access::Read && has_no_mount_point(&err) => {
                 tracing::warn!(%err, path = %bind.target.display(), "copying without a broken mount");
                 continue;
@@ -79,8 +81,9 @@ fn assemble(info: &ContainerInfo, lower: Vec<PathBuf>, access: Access) -> Result
         };
         sealed.extend(bind.source.is_none().then_some(tree));
     }
-    // Each tmpfs is made read-only, because the next start would hide anything written to it. They
-    // and a read-only root are sealed last, because mount points may have to be created in them.
+    // Each tmpfs is made read-only, because the next start would hide anything written to it. The
+    // tmpfs mounts and a read-only root are made read-only last, because mount points may have to
+    // be created in them first.
     for tree in sealed.iter().chain(info.config.host.read_only_rootfs.then_some(&overlay)) {
         set_read_only(tree, 0).map_err(failed)?;
     }
@@ -161,7 +164,7 @@ fn binds(info: &ContainerInfo, access: Access) -> Result<Vec<Bind<'_>>> {
     Ok(binds)
 }
 
-/// A new directory at `spare` stands in for a tmpfs.
+/// Mounts one of the container's mounts. For a tmpfs, a new directory at `spare` is used instead.
 fn mount_bind(root: &Root, bind: &Bind<'_>, spare: &Path) -> io::Result<OwnedFd> {
     if bind.source.is_none() {
         fs::create_dir(spare)?;

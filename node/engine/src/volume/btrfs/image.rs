@@ -1,7 +1,8 @@
-//! A btrfs file system in a file, on a loop device that goes away with its last mount.
+//! A btrfs file system in an image file, on a loop device that is detached when its last mount is
+//! removed.
 //!
-//! All blocks of the file are allocated, and are never discarded: a write that failed on a full
-//! disk would cost the file system inside its last transactions.
+//! All blocks of the image file are preallocated, and are never discarded. Otherwise a write could
+//! fail on a full disk, and the file system in the image would lose its last transactions.
 
 use super::{programs, subvolume};
 use nix::errno::Errno;
@@ -18,14 +19,14 @@ use std::time::Duration;
 pub(super) const LOOP_CONTROL: &str = "/dev/loop-control";
 
 const MIB: u64 = 1 << 20;
-/// btrfs keeps some of every file system for its own trees.
+/// The space that btrfs reserves in every file system for its own metadata trees.
 const OVERHEAD_BYTES: u64 = 256 * MIB;
 const RESERVE_BYTES_MAX: u64 = 2048 * MIB;
-/// An image's growth that is not urgent leaves a tenth of the disk free, or this much if that is
-/// less. So the growth does not make the node short of disk.
+/// Non-urgent growth of an image leaves a tenth of the disk free, or this much if that is less.
+/// This keeps the growth from causing a disk shortage on the node.
 const AMPLE_BYTES_MAX: u64 = 20 << 30;
-/// An image that runs short grows by a quarter of its data's size at a time, up to this many times
-/// that size.
+/// An image that runs low on space grows in steps of a quarter of its data size, up to this
+/// multiple of the data size.
 const GROWN_FACTOR_MAX: u64 = 5;
 const GROWTH_BYTES_MIN: u64 = 64 * MIB;
 const BLOCK_BYTES: u32 = 4096;
@@ -77,11 +78,11 @@ struct Device {
 #[derive(Debug, Clone, Copy)]
 pub struct Space {
     pub free_bytes: u64,
-    /// What snapshots, copies and images must leave to the tasks.
+    /// The free space that snapshots, copies and images must leave for the tasks.
     pub reserve_bytes: u64,
 }
 
-/// What an image leaves free on its disk when it takes more blocks.
+/// How much space an image must leave free on its disk when it allocates more blocks.
 #[derive(Clone, Copy)]
 enum Leave {
     Reserve,
@@ -140,15 +141,16 @@ pub(super) fn grow(image: &Path, top: &Path, data_bytes: u64) -> io::Result<()> 
     resize(image, top, image_bytes(data_bytes), Leave::Ample)
 }
 
-/// Grows an image that has run short although it has no more than `data_bytes` of data. It adds a
-/// quarter of `data_bytes`, within the bounds of `GROWTH_BYTES_MIN` and `GROWN_FACTOR_MAX`.
+/// Grows an image that has run low on space although it contains no more than `data_bytes` of data.
+/// This adds a quarter of `data_bytes`, within the limits of `GROWTH_BYTES_MIN` and
+/// `GROWN_FACTOR_MAX`.
 pub(super) fn grow_further(image: &Path, top: &Path, data_bytes: u64) -> io::Result<()> {
     let wanted = fs::metadata(image)?.len() + (data_bytes / 4).max(GROWTH_BYTES_MIN);
     let most = data_bytes.saturating_mul(GROWN_FACTOR_MAX).saturating_add(OVERHEAD_BYTES);
     resize(image, top, wanted.min(most) / MIB * MIB, Leave::Reserve)
 }
 
-/// By how much the image is smaller than a new one for `data_bytes`.
+/// Returns how much smaller the image is than a new image for `data_bytes` would be.
 pub(super) fn missing_bytes(image: &Path, data_bytes: u64) -> io::Result<u64> {
     Ok(image_bytes(data_bytes).saturating_sub(fs::metadata(image)?.len()))
 }
@@ -171,10 +173,10 @@ fn resize(image: &Path, top: &Path, bytes: u64, leave: Leave) -> io::Result<()> 
     Ok(())
 }
 
-/// The size of an image: 2.5 times `data_bytes`, plus the overhead. btrfs frees an extent only when
-/// all of it is overwritten, so a file under random writes takes twice its size. The remaining 0.5
-/// is for the trees that describe so many small extents, and for the blocks that only snapshots
-/// still have.
+/// Returns the size of an image: 2.5 times `data_bytes`, plus the overhead. btrfs frees an extent
+/// only when all of it has been overwritten, so a file under random writes takes twice its size.
+/// The remaining 0.5 is for the metadata trees that describe so many small extents, and for blocks
+/// that only snapshots still refer to.
 fn image_bytes(data_bytes: u64) -> u64 {
     ((data_bytes.saturating_mul(5) / 2).saturating_add(OVERHEAD_BYTES) / MIB) * MIB
 }
@@ -202,9 +204,9 @@ fn allocate(path: &Path, file: &File, bytes: u64, leave: Leave) -> io::Result<()
     file.sync_all()
 }
 
-/// Returns the image's loop device, and attaches one if there is none. Two devices on one image
-/// would destroy it, so the file is locked. A device holds the open file, and with it the lock,
-/// until it is detached.
+/// Returns the image's loop device, and attaches one if there is none. Two loop devices on one
+/// image would destroy it, so the image file is locked. A loop device keeps the file open, and so
+/// holds the lock, until it is detached.
 fn attach(image: &Path) -> io::Result<Device> {
     let file = File::options().read(true).write(true).open(image)?;
     match file.try_lock() {
@@ -224,8 +226,8 @@ fn attach(image: &Path) -> io::Result<Device> {
     let config = Config {
         fd: file.as_raw_fd(),
         block_bytes: BLOCK_BYTES,
-        // Direct I/O keeps each page from being cached twice. The kernel leaves it out where it is
-        // impossible.
+        // Direct I/O keeps each page from being cached twice. The kernel ignores the flag where
+        // direct I/O is impossible.
         status: Status { flags: AUTOCLEAR | DIRECT_IO, ..Status::default() },
         ..Config::default()
     };

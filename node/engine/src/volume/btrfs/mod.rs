@@ -1,5 +1,5 @@
-//! Volumes that have snapshots: subvolumes of btrfs. See docs/explanations/volumes.md. Everything
-//! here blocks.
+//! Volumes that support snapshots, implemented as btrfs subvolumes. See
+//! docs/explanations/volumes.md. All functions here do blocking I/O.
 //!
 //! A *home* is the directory of a volume, of staged data or of a standby copy. It can be renamed at
 //! any time.
@@ -34,8 +34,8 @@ const SNAPSHOTS: &str = "snapshots";
 const BACKUP_SNAPSHOTS: &str = "stills";
 const OUTGOING: &str = "outgoing";
 
-/// Whether this machine can have volumes with standby copies. It is cheap enough to be asked again
-/// and again.
+/// Returns whether this machine supports volumes with standby copies. The check is cheap enough to
+/// be polled.
 pub fn support(data_root: &Path) -> BtrfsSupport {
     if !programs::are_installed() {
         BtrfsSupport::NoPrograms
@@ -58,21 +58,22 @@ fn kernel_has_btrfs() -> bool {
 /// How the data in `home` is stored.
 pub fn layout(home: &Path) -> Layout {
     let data = home.join(DATA);
-    // A mount point does not count, because a volume with a device may have somebody else's
-    // subvolume mounted.
+    // A subvolume that is a mount point does not count, because a volume with a device may have an
+    // unrelated subvolume mounted there.
     let is_own = || is_subvolume(&data) && mounts::is_mounted(&data).is_ok_and(|it| !it);
     if home.join(IMAGE).exists() || is_own() { Layout::Btrfs } else { Layout::Directory }
 }
 
-/// The file or directory whose size stands for a home: its image, its data, or one snapshot, since
-/// the others share most of their blocks with that.
+/// Returns the file or directory whose size represents a home's size: its image, its data, or else
+/// one snapshot. One snapshot is enough, because the snapshots share most of their blocks.
 pub fn bulk_of(home: &Path) -> PathBuf {
     let snapshots = fs::read_dir(home.join(SNAPSHOTS)).into_iter().flatten().flatten();
     let own = [IMAGE, DATA].map(|name| home.join(name)).into_iter().find(|path| path.exists());
     own.or_else(|| snapshots.map(|entry| entry.path()).max()).unwrap_or_else(|| home.to_owned())
 }
 
-/// Makes the empty `_data` of a new home. On btrfs it is a subvolume whatever the layout.
+/// Creates the empty `_data` directory of a new home. On btrfs it is a subvolume regardless of the
+/// layout.
 pub(crate) fn create_data(home: &Path, layout: Layout, size_bytes: Option<u64>) -> Result<()> {
     if layout == Layout::Directory && !subvolume::is_on_btrfs(home) {
         return disk::create_dir_all(&home.join(DATA), 0o755);
@@ -99,7 +100,7 @@ pub(crate) fn unmount(home: &Path) -> Result<()> {
     if is_subvolume(&top) { mounts::unmount(&top) } else { Ok(()) }
 }
 
-/// Removes a home of any layout with all that is in it. One that is not there is fine.
+/// Recursively removes a home of any layout. A missing home is not an error.
 ///
 /// # Errors
 /// When something is left.
@@ -114,13 +115,14 @@ pub fn remove(home: &Path) -> Result<()> {
     disk::remove_dir_all(home)
 }
 
-/// The btrfs file system of a home. Callers check the names of snapshots, which become paths.
+/// The btrfs file system of a home. Callers must validate snapshot names, because the names are
+/// used in paths.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Store {
     home: PathBuf,
     /// The directory with the subvolumes.
     top: PathBuf,
-    /// The name of the directory in `top` that has its snapshots.
+    /// The name of the directory in `top` that contains the store's snapshots.
     series: &'static str,
 }
 
@@ -143,7 +145,7 @@ impl Store {
     /// Mounts the image if that is needed.
     ///
     /// # Errors
-    /// When it can't be mounted.
+    /// Fails if the image can't be mounted.
     pub fn open(home: &Path) -> Result<Self> {
         let image = home.join(IMAGE);
         let mut top = home.to_owned();
@@ -154,8 +156,8 @@ impl Store {
         Ok(Self { home: home.to_owned(), top, series: SNAPSHOTS })
     }
 
-    /// The same store with the snapshots that a move sends, which those of standby copies don't
-    /// disturb.
+    /// Returns the same store, but using the separate snapshot series that a volume move sends. The
+    /// snapshots for standby copies don't interfere with that series.
     #[must_use]
     pub fn outgoing(self) -> Self {
         Self { series: OUTGOING, ..self }
@@ -166,7 +168,7 @@ impl Store {
         &self.home
     }
 
-    /// Whether the store has a file system of its own.
+    /// Returns whether the store has its own file system in an image file.
     pub fn is_image(&self) -> bool {
         self.top != self.home
     }
@@ -176,29 +178,30 @@ impl Store {
         fs::metadata(self.home.join(IMAGE)).is_ok_and(|metadata| metadata.nlink() > 1)
     }
 
-    /// Makes an image large enough for this much data. If it is, nothing is written.
+    /// Grows the image to fit `size_bytes` of data. If it is already large enough, nothing is
+    /// written.
     ///
     /// # Errors
-    /// When the disk has no space, or the store is no image.
+    /// Fails if the disk is full, or if the store is not an image.
     pub fn grow(&self, size_bytes: u64) -> Result<()> {
         let image = self.home.join(IMAGE);
         image::grow(&image, &self.top, size_bytes).map_err(EngineError::disk("enlarge", &image))
     }
 
-    /// Adds a step to an image that has run short, up to five times `size_bytes`.
+    /// Grows an image that has run low on space by one step, up to five times `size_bytes`.
     ///
     /// # Errors
-    /// When the disk has no space, or the store is no image.
+    /// Fails if the disk is full, or if the store is not an image.
     pub fn grow_further(&self, size_bytes: u64) -> Result<()> {
         let image = self.home.join(IMAGE);
         image::grow_further(&image, &self.top, size_bytes)
             .map_err(EngineError::disk("enlarge", &image))
     }
 
-    /// What [`Self::grow`] has yet to add to the image.
+    /// Returns how many bytes [`Self::grow`] still has to add to the image.
     ///
     /// # Errors
-    /// When the store is gone, or is no image.
+    /// Fails if the store no longer exists, or is not an image.
     pub fn missing_bytes(&self, size_bytes: u64) -> Result<u64> {
         let image = self.home.join(IMAGE);
         image::missing_bytes(&image, size_bytes).map_err(EngineError::disk("measure", &image))
@@ -212,8 +215,8 @@ impl Store {
         Space::at(&self.top).map_err(EngineError::disk("measure", &self.top))
     }
 
-    /// The part of the free space that writes which are under way are going to take. Zero if the
-    /// kernel does not tell.
+    /// Returns the part of the free space that pending writes will use, or zero if the kernel does
+    /// not report it.
     pub fn promised_bytes(&self) -> u64 {
         subvolume::promised_bytes(&self.top).unwrap_or(0)
     }
@@ -233,10 +236,11 @@ impl Store {
         found.into_iter().rev().map(|(_, name)| name).collect()
     }
 
-    /// Takes a read-only snapshot of the data, which has all that was written before the call.
+    /// Takes a read-only snapshot of the data. It includes everything that was written before the
+    /// call.
     ///
     /// # Errors
-    /// Also when the snapshot would lack a part of the data.
+    /// Also fails if the data contains nested subvolumes, which the snapshot would omit.
     pub fn snapshot(&self, name: &str) -> Result<()> {
         let data = self.home.join(DATA);
         let taken = || {
@@ -249,8 +253,8 @@ impl Store {
         taken().map_err(EngineError::disk("take a snapshot of", &data))
     }
 
-    /// Whether the data is still as in this snapshot of it, including all that was written before
-    /// the call.
+    /// Returns whether the data is unchanged since this snapshot, taking into account everything
+    /// that was written before the call.
     ///
     /// # Errors
     /// When the disk fails.
@@ -266,15 +270,17 @@ impl Store {
         Ok(is_same()? && self.sync().and_then(|()| is_same())?)
     }
 
-    /// Removes all other snapshots, and whatever else a stream has left among them.
+    /// Removes all snapshots except `names`, and anything else that a received stream has left in
+    /// the snapshot directory.
     ///
     /// # Errors
-    /// When something is left, such as a snapshot that is being sent.
+    /// Fails if an entry can't be removed, such as a snapshot that is being sent.
     pub fn keep_only(&self, names: &[String]) -> Result<()> {
         remove_all_in(&self.top.join(self.series), names)
     }
 
-    /// The command that prints a snapshot, or its difference to `parent`.
+    /// Returns the command that writes a snapshot, or its difference from `parent`, to standard
+    /// output.
     ///
     /// # Errors
     /// When the program is missing.
@@ -284,8 +290,8 @@ impl Store {
         programs::send(&path, parent.as_deref()).map_err(EngineError::disk("send", &path))
     }
 
-    /// The command that reads what a [`Self::sender`] prints. Its input can harm nothing but the
-    /// free space.
+    /// Returns the command that receives the output of a [`Self::sender`]. It is confined, so the
+    /// worst that its input can do is to use up free space.
     ///
     /// # Errors
     /// When the program is missing.
@@ -295,11 +301,11 @@ impl Store {
         command.map_err(EngineError::disk("receive into", &self.top))
     }
 
-    /// Checks that a [`Self::receiver`] has finished this snapshot, and makes it survive a power
-    /// cut.
+    /// Checks that a [`Self::receiver`] has received this snapshot completely, and syncs the
+    /// snapshot to disk.
     ///
     /// # Errors
-    /// When it has not, or the disk fails.
+    /// Fails if the snapshot is incomplete, or on a disk error.
     pub fn confirm(&self, name: &str) -> Result<()> {
         let path = self.path(name);
         let whole = subvolume::is_received(&path).and_then(|is_whole| {
@@ -309,8 +315,9 @@ impl Store {
         self.sync()
     }
 
-    /// Gives the empty directory `home` these snapshots, and a writable `_data` that starts as the
-    /// first of them. Nothing is copied, and either home can be removed without harm to the other.
+    /// Populates the empty directory `home` with these snapshots, and with a writable `_data` that
+    /// starts out as the first of them. No data is copied, and either home can be removed without
+    /// affecting the other.
     pub(crate) fn branch(&self, names: &[String], home: &Path) -> Result<()> {
         let failed = || EngineError::disk("create", home.to_owned());
         let newest = names.first().ok_or_else(|| failed()(io::ErrorKind::NotFound.into()))?;
@@ -340,7 +347,7 @@ impl Store {
     /// copied.
     ///
     /// # Errors
-    /// When the disk fails. The store may be left without data, until this is repeated.
+    /// Fails on a disk error. The store may then have no data until the call is repeated.
     pub fn use_as_data(&self, name: &str) -> Result<()> {
         let data = self.top.join(DATA);
         remove_entry(&data)?;
@@ -348,7 +355,7 @@ impl Store {
             .map_err(EngineError::disk("create", &data))
     }
 
-    /// Removes the data of branches that were given up, from the store of a standby copy.
+    /// Removes the data of abandoned branches from the store of a standby copy.
     ///
     /// # Errors
     /// When something is left.
@@ -368,8 +375,8 @@ impl Store {
         synced.map_err(EngineError::disk("sync", &self.top))
     }
 
-    /// Frees the space of removed snapshots. After some seconds it returns, and the kernel
-    /// continues in the background.
+    /// Frees the space of removed snapshots. This returns after a few seconds at most, and the
+    /// kernel continues in the background.
     ///
     /// # Errors
     /// When the disk fails.
@@ -392,9 +399,9 @@ impl Store {
         self.top.join(self.series).join(snapshot)
     }
 
-    /// Returns the directory of the snapshots, and creates it if it is missing. It is a subvolume,
-    /// because `btrfs receive` finds a parent snapshot by its path from the subvolume that it sees
-    /// as its mount.
+    /// Returns the snapshot directory, and creates it if it is missing. The directory is itself a
+    /// subvolume, because `btrfs receive` looks up a parent snapshot by its path relative to the
+    /// subvolume that it sees as its mount.
     fn snapshot_dir(&self) -> io::Result<PathBuf> {
         let dir = self.top.join(self.series);
         if !dir.exists() {
@@ -410,7 +417,8 @@ impl Store {
 pub struct Snapshot(PathBuf);
 
 impl Snapshot {
-    /// `None`: the volume in `home` is no subvolume, or has others inside.
+    /// Takes a snapshot of the volume in `home`. Returns `None` if the volume is not a subvolume,
+    /// or contains nested subvolumes.
     ///
     /// # Errors
     /// When the disk fails or is full.
@@ -442,8 +450,8 @@ impl Drop for Snapshot {
     }
 }
 
-/// Removes the entries of `dir` that are not in `kept`. It goes on after an error, and returns the
-/// last error.
+/// Removes the entries of `dir` that are not in `kept`. It continues after an error, and returns
+/// the last error.
 fn remove_all_in(dir: &Path, kept: &[String]) -> Result<()> {
     let mut outcome = Ok(());
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
@@ -457,7 +465,7 @@ fn remove_all_in(dir: &Path, kept: &[String]) -> Result<()> {
 fn remove_entry(path: &Path) -> Result<()> {
     if is_subvolume(path) {
         match subvolume::destroy(path) {
-            // The subvolumes inside go one by one, as directories do.
+            // Nested subvolumes are removed one at a time, like directories.
             Err(err) if err.kind() == io::ErrorKind::DirectoryNotEmpty => {}
             other => return other.map_err(EngineError::disk("remove", path)),
         }

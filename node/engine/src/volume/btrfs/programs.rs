@@ -1,4 +1,5 @@
-//! The programs of btrfs-progs. The one that reads another node's stream is confined.
+//! Runs the btrfs-progs programs. `btrfs receive` is confined, because it reads a stream from
+//! another node.
 
 use nix::{request_code_read, request_code_readwrite, request_code_write};
 use shoal_runtime::sandbox::{Bind, Capability, Resource, Root, Sandbox};
@@ -7,18 +8,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// `PATH` does not count, because a confined program sees only the system's directories.
+/// The directories in which the programs are searched for. `PATH` is ignored, because a confined
+/// program sees only the system directories.
 const DIRECTORIES: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
-/// What a confined program sees of the machine, read-only.
+/// The host directories that a confined program can see, read-only.
 const SYSTEM: [&str; 5] = ["/usr", "/lib", "/lib64", "/bin", "/sbin"];
 
 const MEMORY_BYTES_MAX: u64 = 256 << 20;
 
-/// The capabilities of `btrfs receive`. With `SysAdmin` it finds the parent snapshot and sets
-/// trusted attributes; the seccomp filter allows no other use. With the others it recreates files
-/// of any owner and kind.
+/// The capabilities of `btrfs receive`. It needs `SysAdmin` to find the parent snapshot and to set
+/// trusted attributes, and the seccomp filter allows no other use of that capability. It needs the
+/// other capabilities to recreate files of any owner and type.
 const CAPABILITIES: [Capability; 7] = [
     Capability::Chown,
     Capability::DacOverride,
@@ -29,8 +31,8 @@ const CAPABILITIES: [Capability; 7] = [
     Capability::SysAdmin,
 ];
 
-/// The system calls that `btrfs receive` may make. None of them makes a socket, a mount or a
-/// process, or reaches another process.
+/// The system calls that `btrfs receive` may make. None of them creates a socket, a mount or a
+/// process, or accesses another process.
 const SYSTEM_CALLS: &str = "
     execve exit exit_group brk mmap mremap munmap mprotect madvise futex getrandom arch_prctl prlimit64 uname getpid
     set_tid_address set_robust_list rseq rt_sigaction rt_sigprocmask rt_sigreturn clock_gettime
@@ -43,14 +45,14 @@ pub(super) fn are_installed() -> bool {
     find("btrfs").is_ok() && find("mkfs.btrfs").is_ok()
 }
 
-/// Makes a file system in `image`, without giving back any of its blocks.
+/// Creates a file system in `image`, without discarding any of the image's blocks.
 ///
-/// Data and metadata share their space. Otherwise a task that fills the volume once leaves none for
-/// metadata, and every write fails even after its files are gone.
+/// Data and metadata share the same space. Otherwise a task that fills the volume once would leave
+/// no space for metadata, and every write would fail even after its files were deleted.
 ///
-/// Blocks have 4 KiB on every machine. Before version 6.7 the program would take the size of a page
-/// of memory. With pages of 16 KiB, the image could then not take another node's clones, and no
-/// kernel with smaller pages would mount it.
+/// The block size is 4 KiB on every machine. Before version 6.7, the program would default to the
+/// memory page size. With 16 KiB pages, the image could then not receive clones from another node,
+/// and no kernel with smaller pages could mount it.
 pub(super) fn format(image: &Path) -> io::Result<()> {
     let options = ["--quiet", "--nodiscard", "--mixed", "--metadata", "single", "--data", "single"];
     let blocks = ["--sectorsize", "4096", "--nodesize", "4096"];
@@ -98,8 +100,9 @@ fn find(name: &str) -> io::Result<PathBuf> {
     found.ok_or_else(|| io::Error::other(format!("`{name}` is missing; install btrfs-progs")))
 }
 
-/// The root file system that confines `btrfs receive`. Its option `--chroot` is not enough: it
-/// opens the source of a clone through a descriptor from outside.
+/// Builds the root file system that confines `btrfs receive`. The program's own `--chroot` option
+/// is not enough, because the program opens the source of a clone through a descriptor from outside
+/// the chroot.
 fn root(snapshots: &Path, kept: &[PathBuf]) -> io::Result<Root> {
     let names = kept.iter().map(|path| path.file_name().unwrap_or_default().to_owned());
     let store = Bind::new(snapshots.canonicalize()?, "/store");

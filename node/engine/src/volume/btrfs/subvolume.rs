@@ -101,7 +101,7 @@ pub(super) fn create(path: &Path) -> io::Result<()> {
     call_named(&parent, 14, name)
 }
 
-/// Removes a subvolume with its content at once. One that has others inside is refused.
+/// Removes a subvolume and its content in one operation. Fails if it contains nested subvolumes.
 pub(super) fn destroy(path: &Path) -> io::Result<()> {
     let (parent, name) = split(path)?;
     call_named(&parent, 15, name)
@@ -127,8 +127,8 @@ pub(super) fn snapshot(source: &Path, target: &Path, access: Access) -> io::Resu
     unsafe { call(&parent, request_code_write!(MAGIC, 23, ARGUMENT_BYTES), &mut argument) }
 }
 
-/// The transaction that last changed the subvolume. A snapshot inherits it. Dirty pages do not
-/// count yet.
+/// Returns the id of the transaction that last changed the subvolume. A snapshot inherits this id.
+/// Dirty pages are not reflected in it until they are written out.
 pub(super) fn changed_in(path: &Path) -> io::Result<u64> {
     Ok(info(path)?.changed_in)
 }
@@ -144,7 +144,7 @@ pub(super) fn is_received(path: &Path) -> io::Result<bool> {
     Ok(flags & READ_ONLY != 0 && info(path)?.received_uuid != [0; 16])
 }
 
-/// Whether other subvolumes are inside. A snapshot leaves out their content.
+/// Returns whether the subvolume contains nested subvolumes. A snapshot omits their content.
 pub(super) fn has_children(path: &Path) -> io::Result<bool> {
     let mut children = Children { list: [0; 511], count: 0 };
     let request = request_code_readwrite!(MAGIC, 61, ARGUMENT_BYTES);
@@ -155,7 +155,8 @@ pub(super) fn has_children(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// The space that the file system of `path` has promised to writes, and still counts as free.
+/// Returns the space that the file system of `path` has reserved for pending writes, but still
+/// reports as free.
 pub(super) fn promised_bytes(path: &Path) -> io::Result<u64> {
     let mut found = FileSystem { devices: [0; 2], uuid: [0; 16], rest: [0; 124] };
     let request = request_code_read!(MAGIC, 31, size_of::<FileSystem>());
@@ -167,20 +168,21 @@ pub(super) fn promised_bytes(path: &Path) -> io::Result<u64> {
     let counter = |name: &str| -> io::Result<u64> {
         fs::read_to_string(allocation.join(name))?.trim().parse().map_err(io::Error::other)
     };
-    // `bytes_reserved` is written and not committed, and `bytes_may_use` is still in the page
-    // cache. Where data and trees share their blocks, as in an image, the latter also has the
-    // trees' worst case, which is many times too much.
+    // `bytes_reserved` counts data that is written but not committed, and `bytes_may_use` counts
+    // data that is still in the page cache. If data and metadata share their blocks, as in an
+    // image, `bytes_may_use` also includes the worst case for metadata, which is many times too
+    // high.
     if allocation.join("mixed").exists() {
         return counter("mixed/bytes_reserved");
     }
     Ok(counter("data/bytes_may_use")?.saturating_add(counter("data/bytes_reserved")?))
 }
 
-/// Frees the space of removed subvolumes, and waits for that for about six seconds at most.
+/// Frees the space of removed subvolumes, and waits up to about six seconds for that to finish.
 ///
-/// The kernel's thread for this sleeps for up to 30 s unless it is woken, and `syncfs` does not
-/// wake it. It also passes over a subvolume that is still open, as by a program that has just been
-/// killed. So it is woken until none is left.
+/// The kernel's cleaner thread sleeps for up to 30 s unless it is woken, and `syncfs` does not wake
+/// it. The thread also skips a subvolume that is still open, for example by a program that has just
+/// been killed. So it is woken repeatedly until no removed subvolume is left.
 pub(super) fn reclaim(dir: &Path) -> io::Result<()> {
     let dir = open(dir)?;
     let mut pause = RECLAIM_PAUSE_MIN;
@@ -233,7 +235,7 @@ fn call_named(dir: &File, number: u8, name: &[u8]) -> io::Result<()> {
 /// # Safety
 /// `T` must be the structure that `request` takes.
 unsafe fn call<T>(dir: &File, request: libc::Ioctl, argument: &mut T) -> io::Result<()> {
-    // SAFETY: the caller answers for the argument.
+    // SAFETY: the caller guarantees that the argument matches the request.
     Errno::result(unsafe { libc::ioctl(dir.as_raw_fd(), request, std::ptr::from_mut(argument)) })?;
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! Decides which of Docker's data becomes which volume. Pure.
 //!
-//! A mount of Docker and one of the stack belong together if they have the same service and the
-//! same target. So names don't matter, and a bind or an anonymous volume can become a named volume.
+//! A mount in Docker matches a mount in the stack if both have the same service and the same
+//! target. So volume names don't matter, and a bind mount or an anonymous volume can become a named
+//! volume.
 
 use crate::commands::stack::existing_data::is_plain_volume;
 use crate::error::{CliError, Result};
@@ -21,7 +22,7 @@ pub(super) struct DataPlan {
     pub(super) host_paths: Vec<UsedPath>,
     /// The volumes that mount a device.
     devices: Vec<UsedPath>,
-    /// A sentence for each piece of data that the stack would lack. They need the user's word.
+    /// A description of each piece of data that the stack would lack. The user must confirm these.
     pub(super) left_behind: Vec<String>,
     pub(super) notes: BTreeSet<String>,
 }
@@ -42,12 +43,13 @@ pub(super) struct DirectoryCopy {
     pub(super) node_id: String,
     pub(super) path: String,
     pub(super) service: String,
-    /// Each node has a volume of this name for itself.
+    /// Whether each node has its own volume with this name.
     pub(super) is_per_node: bool,
     is_live: bool,
 }
 
-/// Whether an earlier attempt has made Shoal's data the newest.
+/// Whether an earlier attempt has handed the data over, so that Shoal's copy is newer than
+/// Docker's.
 pub(super) fn is_handed_over(scans: &[DockerSurvey]) -> bool {
     scans.iter().all(|scan| scan.handed_over || scan.containers.is_empty())
 }
@@ -59,8 +61,9 @@ pub(super) fn silent_nodes(scans: &[DockerSurvey]) -> impl Iterator<Item = Strin
     })
 }
 
-/// The containers that run a service, or else those that the move has stopped, or else the last
-/// that has run. A Swarm also keeps older ones, on machines where their volumes are out of date.
+/// Returns a service's running containers, or else the ones that the migration stopped, or else the
+/// most recently run container. A Swarm also keeps older containers, on machines where their
+/// volumes are out of date.
 pub(super) fn containers_of<'a>(
     scans: &'a [DockerSurvey],
     service: &str,
@@ -75,7 +78,7 @@ pub(super) fn containers_of<'a>(
     all
 }
 
-/// Lets a service run only on this node, if it is the only one of `nodes`.
+/// Constrains a service to a node, if `nodes` contains exactly that one node.
 pub(super) fn confine(service: &mut Service, nodes: &BTreeSet<String>) {
     if let (Some(id), 1, None) = (nodes.first(), nodes.len(), &service.spec.mode.global) {
         let placement = service.spec.task_template.placement.get_or_insert_default();
@@ -209,7 +212,7 @@ impl DataPlan {
         )))
     }
 
-    /// Leaves one directory for each volume: that of a running container, if there is one.
+    /// Keeps one source directory per volume, preferring that of a running container.
     fn choose_copies(&mut self) -> Result<()> {
         let mut all = std::mem::take(&mut self.copies);
         all.sort_by_key(|copy| !copy.is_live);
@@ -281,7 +284,8 @@ impl DataPlan {
         }
     }
 
-    /// Checks the plan from after the stop against the one that the user has seen.
+    /// Checks this plan, computed after the containers were stopped, against the plan that the user
+    /// was shown.
     pub(super) fn check_against(&self, shown: &Self, scans: &[DockerSurvey]) -> Result<()> {
         let is_lost = |old: &&DirectoryCopy| {
             let node = scans.iter().find(|node| node.node_id == old.node_id);
@@ -324,7 +328,8 @@ impl DirectoryCopy {
     }
 }
 
-/// A template gives the name that it gave in Docker, unless it has an id in it.
+/// Returns the volume's name. A name template resolves to the same name as in Docker, unless it
+/// contains an id.
 fn volume_name(ours: &Mount, theirs: &DockerMount) -> Option<String> {
     if !ours.source.contains("{{") {
         return Some(ours.source.clone());

@@ -15,10 +15,10 @@ use shoal_wire::v1::from_docker::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The most names in one sentence.
+/// Maximum number of names in one message.
 const NAMES_MAX: usize = 20;
 
-/// The names of what differs, by its place.
+/// The names of the files and variables that differ, grouped by the part that was compared.
 #[derive(Debug, Default)]
 pub(super) struct Differences(BTreeMap<ComparedPart, BTreeSet<String>>);
 
@@ -35,7 +35,8 @@ pub(super) struct LocalProject<'a> {
 }
 
 impl Differences {
-    /// A sentence for each place with a difference that is not among the `accepted` ones.
+    /// Returns a message for each compared part that has a difference not among the `accepted`
+    /// ones.
     pub(super) fn beyond(&self, accepted: &Self) -> Vec<String> {
         let sentences = self.0.iter().filter_map(|(place, names)| {
             let is_new =
@@ -66,7 +67,7 @@ impl ComparedPart {
 }
 
 impl LocalProject<'_> {
-    /// What to ask the nodes, by the id of the container.
+    /// Returns the fingerprints to request from the nodes, keyed by container id.
     pub(super) fn questions(&self, scans: &[DockerSurvey]) -> BTreeMap<String, WantedPrints> {
         let mut all = BTreeMap::new();
         for service in &self.stack.services {
@@ -150,7 +151,8 @@ impl LocalProject<'_> {
         all.collect()
     }
 
-    /// The secrets and configs with other content, and what only Docker's container gets to read.
+    /// Finds the secrets and configs whose content differs, and those that only Docker's container
+    /// can read.
     fn of_secrets(
         &self,
         service: &Service,

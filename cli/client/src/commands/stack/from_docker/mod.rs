@@ -1,9 +1,10 @@
 //! `deploy --from-docker`: takes a project over from Compose or from a Swarm. See
 //! docs/guides/from-docker.md.
 //!
-//! The command keeps no state. The nodes note what they have stopped, and whether the data was
-//! handed over, so it can be repeated after a kill at any step. Until the hand-over Docker's data
-//! is the newest, and each attempt copies it afresh. After it, no attempt replaces a volume.
+//! The command itself keeps no state. The nodes record which containers they have stopped, and
+//! whether the data was handed over, so the command can be rerun after being killed at any step.
+//! Until the hand-over, Docker's data is the newest, and each attempt copies it again. After the
+//! hand-over, no attempt replaces a volume.
 
 mod data;
 mod differences;
@@ -36,7 +37,8 @@ use std::time::{Duration, Instant};
 /// How long a failed move waits for the tasks that have neither started nor failed.
 const START_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Moves the project in. `deploy` is an ordinary deployment, or with `--plan` its plan.
+/// Migrates the project from Docker. `deploy` runs an ordinary deployment, or only plans it with
+/// `--plan`.
 pub(super) async fn move_in(
     client: &Client,
     args: &DeployArgs,
@@ -111,7 +113,8 @@ pub(super) async fn move_in(
 pub(super) async fn go_back(client: &Client, name: &str) -> Result<()> {
     let nodes = DockerNodes { client, project: name };
     let scans = nodes.scan().await?;
-    // A task on a silent node may still write, and Docker's containers there can't be started.
+    // A task on an unreachable node may still be writing, and Docker's containers on that node
+    // can't be started.
     if let Some(silent) = data::silent_nodes(&scans).next() {
         return Err(CliError::Refused(format!("{silent}\nNothing was changed.")));
     }
@@ -144,8 +147,8 @@ async fn has_moved_in(client: &Client, name: &str, was_handed_over: bool) -> Res
     Ok(versions.iter().any(|version| version.state == DeploymentState::Completed))
 }
 
-/// Prints what would be taken from Docker, and refuses what can't work. The user has accepted the
-/// differences that this returns.
+/// Prints what would be migrated from Docker, and fails if the migration can't work. Returns the
+/// differences that the user has accepted.
 async fn show_plan(
     nodes: &DockerNodes<'_>,
     args: &DeployArgs,
@@ -180,8 +183,8 @@ async fn show_plan(
     Ok((plan, differences))
 }
 
-/// Stops Docker's containers, and copies what they leave. A program may write its data only when
-/// it ends, and a Swarm may have moved a task, so this looks again before and after the stop.
+/// Stops Docker's containers, and copies their data. It scans the nodes again before and after the
+/// stop, because a program may write its data only on exit, and a Swarm may have moved a task.
 async fn take_data(
     nodes: &DockerNodes<'_>,
     args: &DeployArgs,
@@ -241,8 +244,8 @@ async fn undo(nodes: &DockerNodes<'_>, before: &[Volume], data: &DataPlan) -> Re
     Ok(true)
 }
 
-/// Whether a task of the stack may have run. One that is being prepared gets a moment to start or
-/// to fail, so that it does not start just after this look.
+/// Whether a task of the stack may have run. Waits briefly for a task that is being prepared to
+/// start or fail, so that it does not start just after this check.
 async fn has_started(client: &Client, stack: &str) -> Result<bool> {
     let filter = [format!("label={}", objects::label(stack))];
     let began = Instant::now();

@@ -22,7 +22,7 @@ use shoal_wire::v1::volume::{ADOPT, Adoption, CANCEL, LIST, REMOVE, Volume};
 use std::pin::pin;
 use std::time::Duration;
 
-/// After this long, the user hears why a stop goes on. Docker's own limit is 10 s.
+/// After this long, the user is told why stopping is slow. Docker's own stop timeout is 10 s.
 const SLOW_STOP: Duration = Duration::from_secs(12);
 
 /// One project in the Docker daemons of all nodes.
@@ -64,7 +64,7 @@ impl DockerNodes<'_> {
         Ok(())
     }
 
-    /// Checks that the images which are neither taken nor built can be had.
+    /// Checks that the images which are neither copied from Docker nor built are available.
     pub(super) async fn check_other_images(&self, plan: &MovePlan, stack: &Stack) -> Result<()> {
         let mut names: Vec<_> = stack.services.iter().map(|service| service.image()).collect();
         names.retain(|name| {
@@ -89,8 +89,8 @@ impl DockerNodes<'_> {
         Ok(())
     }
 
-    /// Takes a step on each node that has a part of the project. A Swarm's managers come first,
-    /// because the other nodes only wait for their tasks to end.
+    /// Runs a migration step on each node that has a part of the project. A Swarm's managers go
+    /// first, because the other nodes only wait for their tasks to stop.
     pub(super) async fn step(
         &self,
         scans: &[DockerSurvey],
@@ -131,7 +131,7 @@ impl DockerNodes<'_> {
         stopping.await
     }
 
-    /// Tells the nodes that the stack was deployed. It runs even if they don't hear of it.
+    /// Tells the nodes that the stack was deployed. The stack runs even if this notification fails.
     pub(super) async fn finish(&self, scans: &[DockerSurvey]) {
         if let Err(error) = self.step(scans, MoveAction::Finish, &[]).await {
             warn(format!(
@@ -140,7 +140,8 @@ impl DockerNodes<'_> {
         }
     }
 
-    /// Starts what was stopped. If one node fails, the others still do.
+    /// Restarts the containers that the migration stopped. A failure on one node does not affect
+    /// the others.
     pub(super) async fn resume(&self, scans: &[DockerSurvey]) -> Result<()> {
         let mut errors = Vec::new();
         for node in scans.iter().filter(|node| node.saved_in.is_some()) {
@@ -190,7 +191,7 @@ impl DockerNodes<'_> {
         follow::operation(self.client, &volume, &request.id).await
     }
 
-    /// Ends the operation of an earlier attempt.
+    /// Ends any volume operation that an earlier attempt has left running.
     async fn at_rest(&self, volume: &Volume) -> Result<Volume> {
         if volume.operation.is_some() {
             // The error is ignored, because the cancellation is refused if the operation is about
@@ -207,8 +208,8 @@ impl DockerNodes<'_> {
         .await
     }
 
-    /// Makes the cluster forget the volumes of a failed attempt, so that no later deployment takes
-    /// them for the newest data.
+    /// Makes the cluster forget the volumes of a failed attempt, so that no later deployment
+    /// mistakes them for the newest data.
     pub(super) async fn forget_copies(&self, before: &[Volume], data: &DataPlan) {
         let volumes = self.client.v1(&LIST, &[]).send().await.unwrap_or_default();
         let made = data.copies.iter().filter(|copy| copy.present(before).is_none());

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const IMAGE_COPIES: u64 = 2;
 /// This share of a node's free space must remain after the move.
 const RESERVE_DIVISOR: u64 = 10;
-/// The exit codes of a program that has obeyed: 0, or that of SIGINT or SIGTERM.
+/// The exit codes of a program that stopped gracefully: 0, or the code for SIGINT or SIGTERM.
 const CLEAN_EXITS: [i64; 3] = [0, 130, 143];
 
 pub(super) struct MovePlan {
@@ -29,7 +29,7 @@ pub(super) struct MovePlan {
     pub(super) secrets: Vec<(Secret, SecretPlace)>,
 }
 
-/// Checks that all of the project is in reach, and in the files.
+/// Checks that every part of the project is reachable, and is declared in the Compose files.
 pub(super) fn check_project(stack: &Stack, scans: &[DockerSurvey]) -> Result<()> {
     let name = &stack.name;
     let containers = || scans.iter().flat_map(|node| &node.containers);
@@ -63,7 +63,7 @@ pub(super) fn check_project(stack: &Stack, scans: &[DockerSurvey]) -> Result<()>
     Err(CliError::Refused(lines.join("\n")))
 }
 
-/// Checks that Docker still has what the move has stopped.
+/// Checks that what the migration has stopped still exists in Docker, so that it can be restarted.
 pub(super) fn check_way_back(scans: &[DockerSurvey]) -> Result<()> {
     let mut stopped = scans.iter().flat_map(|node| &node.containers).filter(|it| it.was_running);
     let lost = stopped.find(|it| {
@@ -97,8 +97,8 @@ pub(super) fn swarm_writers(stack: &Stack, scans: &[DockerSurvey]) -> Vec<String
     writers.map(|service| service.name.clone()).collect()
 }
 
-/// A sentence for each container with data that was killed, or has failed as it stopped. The move
-/// goes on, because Docker would start the same program on the same files.
+/// Returns a message for each container with data that was killed, or that failed while stopping.
+/// The migration continues, because Docker would restart the same program on the same files too.
 pub(super) fn unclean_ends(scans: &[DockerSurvey]) -> Vec<String> {
     let unclean = scans.iter().flat_map(|node| &node.containers).filter(|it| {
         it.was_running
@@ -117,13 +117,14 @@ pub(super) fn unclean_ends(scans: &[DockerSurvey]) -> Vec<String> {
     sentences.collect()
 }
 
-/// The images that Docker runs under the names in the files. If a name stands for several, as on
-/// machines of two architectures, it is looked up as in any deployment.
+/// Returns the images that Docker runs under the names in the Compose files. If a name refers to
+/// several images, as on machines with two architectures, it is resolved as in an ordinary
+/// deployment.
 pub(super) fn images(stack: &Stack, scans: &[DockerSurvey], rebuilds: bool) -> Vec<DockerImage> {
     let mut found = BTreeMap::<&str, BTreeMap<&str, &str>>::new();
     for service in stack.services.iter().filter(|service| !rebuilds || service.build.is_none()) {
         for (node, container) in containers_of(scans, &service.name) {
-            // Each version of Compose has its own names for what it builds.
+            // Each Compose version names the images that it builds differently.
             if service.build.is_some() || is_pin_of(&container.image, service.image()) {
                 found
                     .entry(service.image())
@@ -139,7 +140,7 @@ pub(super) fn images(stack: &Stack, scans: &[DockerSurvey], rebuilds: bool) -> V
     single.collect()
 }
 
-/// Makes the services with the image `name` run the one with this digest, and build none.
+/// Pins the services that use the image `name` to this digest, and removes their builds.
 pub(super) fn pin(stack: &mut Stack, name: &str, digest: &str, platforms: &[Platform]) {
     let bare = name.split('@').next().unwrap_or(name);
     let bare = Reference::parse(bare).map_or_else(|_| bare.to_owned(), |name| name.familiar());
@@ -197,7 +198,8 @@ pub(super) fn noun(secret: &Secret) -> &'static str {
     if secret.kind == SecretKind::Config { "config" } else { "secret" }
 }
 
-/// The services in groups that stop together, each before those that it depends on.
+/// Groups the services by stop order. A group stops together, and before the services that it
+/// depends on.
 pub(super) fn stop_order(stack: &Stack) -> Vec<Vec<String>> {
     let mut groups = Vec::<Vec<String>>::new();
     for service in &stack.services {
@@ -213,8 +215,8 @@ pub(super) fn stop_order(stack: &Stack) -> Vec<Vec<String>> {
 }
 
 impl MovePlan {
-    /// The stack as the leader has to plan it while nothing is taken yet: each service is where its
-    /// data will be, and the images and secrets have stand-ins.
+    /// Returns the stack for the leader to plan before anything has been migrated: each service is
+    /// placed where its data will be, and images and secrets are placeholders.
     pub(super) fn forecast(&self, stack: &Stack) -> Stack {
         let mut stack = stack.clone();
         self.data.keep_in_place(&mut stack);

@@ -23,9 +23,10 @@ pub(super) struct Facts<'a> {
 pub(super) enum Choice {
     Files,
     Data,
-    /// It could be either, for this reason.
+    /// The path could be either an upload or a data directory, so the user is asked. Contains the
+    /// reason.
     Ask(String),
-    /// It is sent if the user accepts this.
+    /// The path is uploaded only if the user accepts this warning.
     Confirm(String),
     Refuse(String),
 }

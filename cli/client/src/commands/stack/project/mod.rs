@@ -1,7 +1,8 @@
 //! The relative paths that a project binds. See docs/reference/bind-mounts.md.
 //!
-//! `scan` looks at a path on this machine, `choice` decides what it becomes, and `parcel` packs
-//! and sends the files. Nothing leaves this machine before every path has been decided.
+//! `scan` inspects a path on this machine, `choice` decides whether it is uploaded or becomes a
+//! data directory, and `parcel` packs and uploads the files. Nothing is uploaded until every path
+//! has been decided.
 
 mod choice;
 mod parcel;
@@ -28,14 +29,14 @@ use std::sync::Arc;
 
 pub(super) use parcel::StoredFiles;
 
-/// What the paths of a project have become.
+/// How each of a project's bind mount paths was resolved.
 #[derive(Clone, Default)]
 pub(super) struct Paths {
     pub(super) checkout: Arc<Checkout>,
     parcels: Vec<Parcel>,
-    /// Each path that travels, by its image. Only a move from Docker has them.
+    /// The uploaded paths, keyed by image. Filled only for a migration from Docker.
     pub(super) sent: BTreeMap<String, SentPath>,
-    /// A line for each path, and whether it is news for the stack.
+    /// An output line for each path, and whether the line describes a change to the stack.
     lines: Vec<(String, bool)>,
 }
 
@@ -100,7 +101,7 @@ impl Paths {
         Ok(paths)
     }
 
-    /// What each path becomes. Except in a plan, those that stay as they are have no line.
+    /// Describes how each path is handled. Unchanged paths are listed only in a plan.
     pub(super) fn text(&self, is_plan: bool) -> String {
         let lines = self.lines.iter().rev().filter(|(_, is_news)| is_plan || *is_news);
         lines.map(|(line, _)| escaped(line) + "\n").collect()
@@ -182,7 +183,8 @@ impl Sorting<'_, '_> {
         let note = if is_filled { "; its local content is not uploaded" } else { "" };
         let line =
             format!("path {name}: data, in volume {}_{}{note}", self.stack, volume_key(name));
-        // Without git, nothing tells new sources from a developer's own data, so the user is told.
+        // Without git, new source files can't be told from a developer's own data, so notify the
+        // user.
         let may_be_sources = stated.is_none() && scan.found == Found::Untracked;
         self.paths.lines.push((line, before != Some(PathSource::Data) || may_be_sources));
         self.settled.insert(name.clone(), PathSource::Data);
@@ -254,7 +256,7 @@ impl Sorting<'_, '_> {
         match (self.stated.get(&name), self.settled.get(&name)) {
             (Some(kind), _) => *kind != PathKind::Files,
             (None, Some(source)) => *source == PathSource::Data,
-            // A bound path that is not settled has an error of its own.
+            // A bound path that is still undecided gets its own error.
             (None, None) => bound.is_some() || self.remembered(&name) == Some(PathSource::Data),
         }
     }

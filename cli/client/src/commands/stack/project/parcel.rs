@@ -16,14 +16,14 @@ use shoal_wire::v1::stack::{FilesQuery, StackBasis, UPLOAD_FILES};
 use std::collections::BTreeMap;
 use std::io::{self, BufReader};
 
-/// The paths that are sent at a time.
+/// Maximum number of concurrent path uploads.
 pub(super) const AT_ONCE_MAX: usize = 8;
-/// The digits of the archive's hash in the tag of its image.
+/// How many digits of the archive's hash appear in its image's tag.
 const TAG_DIGITS: usize = 20;
 const PIECE_BYTES: usize = 256 << 10;
 
-/// The hashes of the layers of those images of a stack's files that the manager has. Any deployer
-/// can choose a tag, so only these show what is in an image.
+/// The layer hashes of the images on the manager that contain a stack's uploaded files. Any
+/// deployer can choose a tag, so only the layer hashes prove what an image contains.
 pub(crate) struct StoredFiles(BTreeMap<String, Vec<String>>);
 
 impl StoredFiles {
@@ -55,7 +55,8 @@ pub(super) struct Parcel {
 }
 
 impl Parcel {
-    /// Reads the files, so that a later change can't get in between the plan and the upload.
+    /// Reads the files into an archive right away, so that they can't change between the plan and
+    /// the upload.
     pub(super) fn pack(
         stack: &str,
         path: &BoundPath,
@@ -73,7 +74,7 @@ impl Parcel {
                 match stored.0.get(pinned) {
                     Some(layers) if *layers == [hash.to_string()] => (pinned.clone(), true),
                     Some(_) => (name, false),
-                    // The upload brings the true digest.
+                    // The upload will return the real digest.
                     None => (pinned.clone(), false),
                 }
             }
@@ -87,7 +88,8 @@ impl Parcel {
         })
     }
 
-    /// Whether the source is named after these files. Whoever has named it knows them already.
+    /// Whether the name of `source` contains the hash of these files. If so, the user who named it
+    /// already knows their content.
     pub(super) fn is_known_to(&self, source: &PathSource) -> bool {
         let start = format!(":{}", &self.query.tag[..TAG_DIGITS]);
         matches!(source, PathSource::Files(image) if image.contains(&start))
@@ -106,8 +108,8 @@ impl Parcel {
     }
 }
 
-/// Packs the surveyed files. The archive has only names, modes and content, so each checkout of a
-/// commit gives the same bytes.
+/// Packs the scanned files. The archive contains only names, modes and content, so every checkout
+/// of a commit produces the same bytes.
 fn archive(scan: &Scan, checkout: &Checkout) -> io::Result<Vec<u8>> {
     if let Some(err) = &scan.failure {
         return Err(io::Error::new(err.kind(), err.to_string()));
@@ -123,7 +125,7 @@ fn archive(scan: &Scan, checkout: &Checkout) -> io::Result<Vec<u8>> {
         let entry = Entry { link, size, ..Entry::new(join(CONTENT.as_bytes(), path), kind, mode) };
         match file {
             Some(mut file) => {
-                // The search for holes has moved the position.
+                // Searching for sparse holes has moved the file position.
                 io::Seek::rewind(&mut file)?;
                 tar.put(entry, &mut BufReader::new(file))?;
             }

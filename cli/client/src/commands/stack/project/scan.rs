@@ -24,7 +24,7 @@ const PLACEHOLDERS: [&str; 8] = [
     "README.md",
     "README.txt",
 ];
-/// Files by which PostgreSQL, MySQL, MariaDB, MongoDB and Redis show where their data is.
+/// File names that identify a data directory of PostgreSQL, MySQL, MariaDB, MongoDB or Redis.
 const DATABASE_FILES: [&str; 7] = [
     "PG_VERSION",
     "ibdata1",
@@ -45,7 +45,7 @@ pub(super) enum Found {
     File {
         is_database: bool,
     },
-    /// A directory without real files.
+    /// A directory that contains no files other than placeholders.
     Placeholders,
     /// A directory in which git tracks a real file.
     Tracked,
@@ -61,7 +61,8 @@ pub(super) struct Scan {
     pub(super) found: Found,
     /// What would be sent, by the path below [`Self::real`].
     pub(super) entries: BTreeSet<Vec<u8>>,
-    /// Why the entries are not complete. That is harmless for data, which often has another owner.
+    /// The error that left `entries` incomplete. This is harmless for a data directory, which often
+    /// belongs to another user.
     pub(super) failure: Option<io::Error>,
     files: usize,
     bytes: u64,

@@ -1,7 +1,7 @@
-//! Which of one volume's backups a restore may take. Pure.
+//! Chooses which of a volume's backups a restore may use. Does no I/O.
 //!
-//! A repository's list is hostile. Without the user's word, only a backup from the cluster's own
-//! record is taken.
+//! A repository's listing is untrusted. Unless the user chooses explicitly, only a backup in the
+//! cluster's own catalog is used.
 
 use shoal_model::volume::catalog::{Caveat, Maker};
 use shoal_model::volume::feed::ListedBackup;
@@ -28,7 +28,7 @@ pub(crate) struct Criteria<'a> {
     pub(crate) now: Timestamp,
 }
 
-/// Why no backup is taken.
+/// Why no backup was chosen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Objection {
     /// The user has to choose. The text lists the candidates.
@@ -43,7 +43,8 @@ pub(crate) struct Candidates<'a> {
     evaluated: Vec<Evaluated<'a>>,
     /// `None`: the cluster has never had this volume's data.
     history: Option<BackupHistory>,
-    /// The backup that is being made, whose snapshot may be there before the leader hears of it.
+    /// The backup in progress, whose snapshot may appear in the repository before the leader is
+    /// told about it.
     running: Option<OperationId>,
     /// The ids of the snapshots which suggest that the cluster was reverted to a snapshot, or has a
     /// clone.
@@ -51,9 +52,9 @@ pub(crate) struct Candidates<'a> {
 }
 
 impl Criteria<'_> {
-    /// Whether `at` is no later than the time that the user has asked for. A time in whole seconds
-    /// includes all of that second: lists show whole seconds, and a time that is copied from one
-    /// must choose that backup.
+    /// Whether `at` is no later than the requested time. A time in whole seconds includes all of
+    /// that second, because listings show whole seconds, and a time copied from a listing must
+    /// select that backup.
     pub(crate) fn includes(&self, at: Timestamp) -> bool {
         self.until.is_none_or(|until| {
             let is_whole_second = until == Timestamp::from_seconds(until.seconds());
@@ -90,8 +91,8 @@ impl<'a> Candidates<'a> {
         self.evaluated.iter().any(|entry| entry.standing != SnapshotStatus::Foreign)
     }
 
-    /// The last backup of another volume of this name that made none after `created_at`, as one
-    /// that was removed or lost.
+    /// Returns the last backup of an earlier volume with this name, such as one that was removed or
+    /// lost. That volume must have made no backup after `created_at`.
     pub(crate) fn predecessor(&self, created_at: Timestamp) -> Option<&Evaluated<'a>> {
         let foreign =
             || self.evaluated.iter().filter(|entry| entry.standing == SnapshotStatus::Foreign);
@@ -100,7 +101,7 @@ impl<'a> Candidates<'a> {
         foreign().find(|entry| !living.contains(&entry.backup.volume_id))
     }
 
-    /// The newest backup of another volume of this name, of the time that the user has asked for.
+    /// Returns the newest backup of another volume with this name, as of the requested time.
     pub(crate) fn newest_foreign(&self, criteria: &Criteria<'_>) -> Option<Evaluated<'a>> {
         self.in_range(criteria).into_iter().find(|entry| entry.standing == SnapshotStatus::Foreign)
     }
@@ -124,7 +125,8 @@ impl<'a> Candidates<'a> {
             return Err(Objection::InDoubt(doubt));
         }
         let mut ranked = self.acceptable(criteria);
-        // A group may fall back on an older backup, which must not be a drill's either.
+        // A group may fall back to an older backup, which must not come from a recovery drill
+        // either.
         ranked.retain(|entry| entry.index.is_some() || entry.backup.caveat.is_none());
         if ranked.is_empty() {
             let reason = "the backup catalog lists none of these backups for this volume";
@@ -133,7 +135,7 @@ impl<'a> Candidates<'a> {
         Ok(ranked)
     }
 
-    /// Why the best backup can't be taken without asking.
+    /// Returns why the best backup can't be used without the user's confirmation.
     pub(crate) fn doubt(&self, criteria: &Criteria<'_>) -> Option<String> {
         match criteria.pick {
             Pick::Snapshot(_) => None,
@@ -163,7 +165,7 @@ impl<'a> Candidates<'a> {
         Some(self.listing(reason, &shown, criteria))
     }
 
-    /// Where the repository contradicts the cluster's record, or itself.
+    /// Describes where the repository contradicts the backup catalog, or itself.
     fn dispute(&self, criteria: &Criteria<'_>) -> Option<String> {
         let mut shown = self.in_range(criteria);
         let Some(history) = &self.history else {
@@ -199,8 +201,8 @@ impl<'a> Candidates<'a> {
         Some(self.listing(&reason, &shown, criteria))
     }
 
-    /// This volume's backup of the same instant as another volume's. It may not be trusted less
-    /// than that one.
+    /// Returns this volume's backup that is crash-consistent with another volume's backup. It must
+    /// be at least as trusted as that backup.
     pub(crate) fn beside(
         &self,
         other: &Evaluated<'_>,
@@ -249,7 +251,8 @@ impl<'a> Candidates<'a> {
             found.retain(|entry| entry.standing <= SnapshotStatus::Unrecorded);
         } else {
             found.retain(|entry| entry.standing <= SnapshotStatus::Older);
-            // The leader's order holds even if the clock of a primary node was wrong.
+            // Sort by the order that the leader recorded, which is correct even if a primary node's
+            // clock was wrong.
             found.sort_by_key(|entry| Reverse(entry.index));
         }
         found
@@ -281,9 +284,9 @@ impl<'a> Candidates<'a> {
     }
 }
 
-/// Whether the primary node's disk has no record of a snapshot, or the cluster has neither ordered
-/// nor accepted it. The list may be of an earlier repository, whose old snapshots the catalog
-/// lacks.
+/// Whether a snapshot is unknown: either the primary node's disk has no record of it, or the
+/// cluster has neither requested nor accepted it. The listing may come from an earlier repository,
+/// whose old snapshots are not in the catalog.
 fn is_unremembered(volume: &Volume, entry: &Evaluated<'_>) -> bool {
     let (Some(catalog), Some(seen)) = (&volume.status.backups.catalog, entry.backup.seen()) else {
         return false;
@@ -297,8 +300,9 @@ fn is_unremembered(volume: &Volume, entry: &Evaluated<'_>) -> bool {
         && catalog.maker_of(&seen) == Maker::Unknown
 }
 
-/// The last backup in the history, if it is later than the `best` that the repository has. Before a
-/// given time, retention has removed backups on purpose.
+/// Returns the last backup in the history if it is newer than the `best` one in the repository.
+/// This is not checked for a restore to a given time, since retention removes older backups on
+/// purpose.
 fn lost_backup<'a>(
     history: &'a BackupHistory,
     best: &Evaluated<'_>,

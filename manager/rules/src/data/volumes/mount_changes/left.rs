@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Copy)]
 pub(super) enum DataSource<'a> {
     Path(&'a str),
-    /// `is_directory`: it stands for a directory of the project.
+    /// `is_directory`: the volume is a data directory of the project.
     Volume {
         name: &'a str,
         is_directory: bool,
@@ -33,13 +33,13 @@ pub(super) struct LeftData<'a> {
     pub(super) source: DataSource<'a>,
     /// The path of the data in the containers.
     pub(super) target: &'a str,
-    /// The mount of `spec` that takes the data's place. An anonymous volume does not count.
+    /// The mount in `spec` that replaces the data. An anonymous volume does not count.
     pub(super) successor: Option<&'a Mount>,
     /// The nodes that may have the data.
     nodes: BTreeSet<NodeId>,
 }
 
-/// What the stored service of that name has, and `spec` lacks.
+/// Returns the data that the stored service of the same name mounts, but `spec` does not.
 pub(super) fn of_service<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<LeftData<'a>> {
     let Some(stored) = state.service_by_name(&spec.name) else { return Vec::new() };
     let mut all = mounted(state, stored, spec);
@@ -67,8 +67,8 @@ pub(super) fn of_service<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<Lef
     all
 }
 
-/// As [`of_service`], and what `spec` had under another name, at another path, or before the stack
-/// was removed. `specs` are all services of the version.
+/// Like [`of_service`], but also finds data that the service had under another name, at another
+/// path, or before the stack was removed. `specs` are all services in the version.
 pub(super) fn in_stack<'a>(
     state: &'a State,
     stack: &str,
@@ -102,9 +102,9 @@ pub(super) fn in_stack<'a>(
     all
 }
 
-/// The volumes that `spec` still mounts, but in which it would look for its files in another
-/// directory: by a new `subpath`, or for a database by a new target or `PGDATA`. A new command may
-/// lead a server back to its files.
+/// Returns the volumes that `spec` still mounts, but in which it would look for its files in a
+/// different directory: because of a new `subpath` or, for a database, a new target or `PGDATA`. A
+/// new command may point a server back to its files.
 pub(super) fn moved<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<LeftData<'a>> {
     let Some(old) = state.service_by_name(&spec.name).map(|it| &it.spec) else { return Vec::new() };
     let pgdata = |spec: &'a ServiceSpec| {
@@ -175,7 +175,7 @@ pub(super) fn directory_of(mount: &Mount) -> Option<&str> {
 }
 
 impl<'a> LeftData<'a> {
-    /// The paths of nodes, before and after the change.
+    /// Returns the host paths involved, before and after the change.
     pub(super) fn paths(&self) -> Vec<&'a str> {
         let both = [Some(self.source), self.successor.and_then(DataSource::of)];
         let path =
@@ -183,15 +183,15 @@ impl<'a> LeftData<'a> {
         both.into_iter().filter_map(path).collect()
     }
 
-    /// Whether the service now mounts both the data and its successor, as it does to copy the data
-    /// on its own.
+    /// Whether the service already mounts both the data and its replacement, as it would in order
+    /// to copy the data itself.
     pub(super) fn has_successor_already(&self, state: &State) -> bool {
         let stored = state.service_by_name(&self.spec.name);
         let new = self.successor.and_then(DataSource::of);
         new.zip(stored).is_some_and(|(new, stored)| new.is_in(&stored.spec))
     }
 
-    /// The nodes that may have the data, without those that say that the path is empty.
+    /// Returns the nodes that may have the data, excluding those that report the path as empty.
     pub(super) fn nodes_with_data(&self, answers: &PathAnswers) -> Vec<NodeId> {
         let may_have = |id: &NodeId| {
             let DataSource::Path(path) = self.source else { return true };
@@ -207,7 +207,7 @@ impl<'a> LeftData<'a> {
         format!("service `{service}` would start without its data at `{target}`, in {place}")
     }
 
-    /// The [loss](Self::loss), and the way to keep the data.
+    /// Describes the [loss](Self::loss), and how to keep the data.
     pub(super) fn refusal(&self, state: &State, answers: &PathAnswers) -> String {
         let way_out = match (self.source, self.adoption(state, answers)) {
             (DataSource::Path(_), Some(adoption)) => format!(
@@ -250,8 +250,9 @@ impl<'a> LeftData<'a> {
         }
     }
 
-    /// The command that brings the data into the successor. At another path in the container, or
-    /// as a part of the volume, the program would not find it.
+    /// Returns the command that copies the data into the replacement mount. There is none if the
+    /// data would end up at another path in the container, or as only part of the volume, since the
+    /// program would not find it.
     fn adoption(&self, state: &State, answers: &PathAnswers) -> Option<String> {
         let fits = |new: &&Mount| {
             Path::new(&new.target) == Path::new(self.target) && new.options.subpath.is_empty()
@@ -273,7 +274,8 @@ impl<'a> LeftData<'a> {
         Some(state.node_name(id))
     }
 
-    /// Whether this is the bind that the mount's directory becomes with Swarm's defaults.
+    /// Whether this is the bind mount that the mount's data directory becomes with Swarm's
+    /// defaults.
     fn is_directory_of(&self, mount: &Mount) -> bool {
         let (DataSource::Path(path), Some(directory)) = (self.source, directory_of(mount)) else {
             return false;
@@ -294,7 +296,7 @@ impl<'a> DataSource<'a> {
         }
     }
 
-    /// Whether `spec` mounts it anywhere, as it does to copy the data on its own.
+    /// Whether `spec` mounts this data anywhere, as it would in order to copy the data itself.
     fn is_in(self, spec: &ServiceSpec) -> bool {
         match self {
             Self::Path(path) => {
@@ -324,9 +326,9 @@ fn mounted<'a>(state: &State, stored: &'a Service, spec: &'a ServiceSpec) -> Vec
     left.filter(|left| !left.nodes.is_empty()).collect()
 }
 
-/// The paths that a removed service of this name has written. The store does not know where that
-/// service mounted them, so any new volume of `spec` may have taken their place. Without a new
-/// volume, none is returned.
+/// Returns the paths that a removed service with this name wrote to. The store does not know where
+/// that service mounted them, so any new volume in `spec` may have replaced them. Returns none if
+/// there is no new volume.
 fn before_removal<'a>(state: &'a State, spec: &'a ServiceSpec) -> Vec<LeftData<'a>> {
     let name = spec.task.named_volumes().find(|name| holders(state, name).is_empty());
     let Some(new) = name.and_then(|name| spec.task.mount_of(name)) else { return Vec::new() };

@@ -1,5 +1,5 @@
-//! Keeps a change of its mounts from starting a service without its data. Pure. See "When a mount
-//! changes" in docs/reference/volumes.md.
+//! Prevents a change of mounts from starting a service without its data. Does no I/O. See "When a
+//! mount changes" in docs/reference/volumes.md.
 //!
 //! A database starts in an empty directory without an error, so the user must confirm such a
 //! change.
@@ -23,7 +23,8 @@ use shoal_store::State;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// Maximum number of paths that the nodes are asked about. The others may have data.
+/// Maximum number of paths that the nodes are queried about. Any further paths are assumed to
+/// possibly have data.
 const PATHS_MAX: usize = 200;
 
 /// Maximum number of mounts that one refusal lists.
@@ -53,7 +54,7 @@ impl<'a> MountChanges<'a> {
         Self { state, left: left.collect(), moved, is_rollback, deployed_at }
     }
 
-    /// Adds the paths whose content decides.
+    /// Adds to `questions` the paths whose content determines the result of the check.
     pub fn add_questions(&self, questions: &mut PathQuestions) {
         let paths: BTreeSet<_> = self.left.iter().flat_map(LeftData::paths).collect();
         for path in paths.into_iter().filter(|path| !path.contains("{{")).take(PATHS_MAX) {
@@ -63,8 +64,8 @@ impl<'a> MountChanges<'a> {
         }
     }
 
-    /// Checks the changes against what the nodes have answered. The services in `unchanged` stay as
-    /// they are, whatever the version says.
+    /// Checks the changes against the nodes' responses. The services in `unchanged` stay as they
+    /// are, regardless of the version.
     ///
     /// # Errors
     /// One line for each mount at which a service would lack its data.
@@ -81,8 +82,8 @@ impl<'a> MountChanges<'a> {
         )))
     }
 
-    /// As [`Self::check`], for a client that can ask its user. These also include each named volume
-    /// that a service would no longer have, as after a typing error or a new name.
+    /// Like [`Self::check`], for a client that can prompt its user. The result also includes each
+    /// named volume that a service would no longer mount, for example after a typo or a rename.
     pub fn losses(&self, unchanged: &[String], answers: &PathAnswers) -> Vec<Loss> {
         let changed = self.left.iter().filter(|left| !unchanged.contains(&left.spec.name));
         let lost = changed.filter(|left| self.is_lost(left, answers) || self.drops_volume(left));
@@ -100,8 +101,9 @@ impl<'a> MountChanges<'a> {
         losses.collect()
     }
 
-    /// A service that has mounted both the volume and its successor has copied the data itself.
-    /// A volume at `/run` or `/tmp` has sockets and temporary files.
+    /// Whether the change drops a named volume that matters. A service that has mounted both the
+    /// volume and its replacement is assumed to have copied the data itself. A volume at `/run` or
+    /// `/tmp` holds only sockets and temporary files.
     fn drops_volume(&self, left: &LeftData<'_>) -> bool {
         matches!(left.source, DataSource::Volume { .. })
             && !["/run", "/var/run", "/tmp"].iter().any(|it| Path::new(left.target).starts_with(it))
@@ -115,13 +117,14 @@ impl<'a> MountChanges<'a> {
         }
         let Some(new) = left.successor else { return self.is_lost_without_successor(left) };
         match (left.source, &new.kind) {
-            // Only a client that can ask is stopped by a volume's new name: see `losses`.
+            // A renamed volume stops only a client that can prompt its user: see `losses`.
             (DataSource::Volume { is_directory: false, .. }, MountKind::Volume { .. })
                 if directory_of(new).is_none() =>
             {
                 false
             }
-            // An adoption has left the path with the data of that day.
+            // After an adoption, the host path still holds only the data from the time of the
+            // adoption.
             (DataSource::Volume { .. }, MountKind::Bind { .. })
                 if self.is_rollback || !left.has_successor_already(self.state) =>
             {
@@ -136,8 +139,8 @@ impl<'a> MountChanges<'a> {
         }
     }
 
-    /// Whether the service has left this volume for its bind, and the volume has got no other data
-    /// since the stack was last deployed.
+    /// Whether the service switched from this volume to its bind mount, and the volume has received
+    /// no other data since the stack was last deployed.
     fn is_out_of_date(&self, name: &str, left: &LeftData<'_>) -> bool {
         let is_refilled = |volume: &Volume| {
             volume.status.last_operation.as_ref().is_some_and(|last| {
@@ -150,8 +153,8 @@ impl<'a> MountChanges<'a> {
             && left::once_used(self.state, left.spec).any(|it| it.name == name && !is_refilled(it))
     }
 
-    /// Where a mount is only taken away, the image's `VOLUME` may take its place. A user who
-    /// deletes a line of the file knows of it, but one who rolls back may not.
+    /// If a mount is simply removed, the image's `VOLUME` may replace it. A user who deletes a line
+    /// from the file knows that the mount is gone, but a user who rolls back may not.
     fn is_lost_without_successor(&self, left: &LeftData<'_>) -> bool {
         if let DataSource::Anonymous(volume) = left.source {
             return volume.has_data;
@@ -178,9 +181,9 @@ pub(crate) fn check_rollback(state: &State, spec: &ServiceSpec) -> Result<(), Fa
     })
 }
 
-/// Refuses a rollback that would replace a volume with earlier data. After a database's upgrade,
-/// the old version would serve the old volume as if nothing were missing. An update that has not
-/// completed can still be undone.
+/// Refuses a rollback that would replace a volume with older data. After a database upgrade, the
+/// old version would serve the old volume as if nothing were missing. An update that has not
+/// completed can still be rolled back.
 fn refuse_earlier_data(state: &State, spec: &ServiceSpec) -> Result<(), Failure> {
     let name = &spec.name;
     let Some(stored) = state.service_by_name(name) else { return Ok(()) };
@@ -206,7 +209,8 @@ fn refuse_earlier_data(state: &State, spec: &ServiceSpec) -> Result<(), Failure>
     )))
 }
 
-/// Says where the data stays that the service no longer gets with `spec`, through any client.
+/// Returns warnings, for any client, that say where the data remains that the service no longer
+/// gets with `spec`.
 pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let is_news = |left: &LeftData<'_>| match (left.source, left.successor) {
         (DataSource::Anonymous(volume), new) => volume.has_data || new.is_some(),
@@ -219,7 +223,8 @@ pub(super) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     left.map(|left| left.warning(state)).collect()
 }
 
-/// Whether a task would find nothing in the mount. A driver or a device may have anything.
+/// Whether a task would find the mount empty. A mount with a driver or a device may contain
+/// anything.
 fn is_empty(state: &State, mount: &Mount, answers: &PathAnswers) -> bool {
     match &mount.kind {
         MountKind::Volume { name, driver, options, .. } => {

@@ -1,9 +1,9 @@
 //! Plans the edits that reconcile the DNS records of one name, and what is stored before and after
 //! them.
 //!
-//! The leader stores [`Plan::announce`], has the provider make the edits, and stores
-//! [`Plan::conclude`]. It may die anywhere in between: the next plan then finds every record of the
-//! cluster among the claimed ones.
+//! The leader stores [`Plan::announce`], has the provider apply the edits, and stores
+//! [`Plan::conclude`]. It may crash at any point in between: every record that the cluster created
+//! is then already stored as claimed, so the next plan recognises it.
 
 use super::names::ancestors;
 use shoal_model::Timestamp;
@@ -16,8 +16,8 @@ use std::time::Duration;
 
 const FOREIGN_ADDRESSES_MAX: usize = 4;
 const NAME_CHARS_MAX: usize = 253;
-/// How long an expired entry of [`DnsName::cached_until`] is kept. It covers the time that a change
-/// needs to spread.
+/// How long an expired entry in [`DnsName::cached_until`] is kept. This covers the time that a
+/// change needs to propagate.
 const CACHED_MEMORY: Duration = Duration::from_secs(60);
 
 /// What the provider has for a name.
@@ -28,7 +28,7 @@ pub struct Found {
     pub wildcard: Option<(String, Vec<Record>)>,
 }
 
-/// What is to become of a name.
+/// The desired state of a name.
 #[derive(Debug, Clone)]
 pub struct Goal {
     /// `None`: the cluster's records are to be removed.
@@ -37,8 +37,8 @@ pub struct Goal {
     pub ttl: Duration,
     /// All addresses of the cluster.
     pub own: BTreeSet<IpAddr>,
-    /// The wildcard, if one was found, sends its clients to this cluster, so that records of the
-    /// name move nobody.
+    /// The wildcard, if one was found, already points to this cluster, so adding records for the
+    /// name redirects no clients.
     pub wildcard_leads_here: bool,
 }
 
@@ -93,8 +93,8 @@ pub fn plan(name: &DnsName, goal: &Goal, found: &Found) -> Plan {
     let missing = &published - &addresses_of(&right);
     let record_of =
         |address| Record { data: RecordData::Address(address), ttl: goal.ttl, is_proxied };
-    // A claim on one of the cluster's addresses is kept, because a request that has timed out may
-    // still add it.
+    // Keep the claim on any of the cluster's own addresses, because a request that timed out may
+    // still add its record.
     let lasting = if target.is_some() { &name.claimed & &goal.own } else { BTreeSet::new() };
     let claimed_after = &lasting | &published;
     Plan {
@@ -119,8 +119,8 @@ fn wanted(goal: &Goal, present: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
     present.iter().filter(stays).chain(&target.addresses).copied().collect()
 }
 
-/// How long resolvers may keep the addresses that have `vanished` already, and the records that are
-/// `replaced` now.
+/// Returns how long resolvers may cache the addresses that have already `vanished`, and the records
+/// that are being `replaced`.
 fn lives(
     vanished: &BTreeSet<IpAddr>,
     replaced: &[&Record],

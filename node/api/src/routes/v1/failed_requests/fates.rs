@@ -1,7 +1,7 @@
 //! Finds what happened to the task of a request.
 //!
-//! The store forgets a task soon after its end, so the facts come from the journals of events.
-//! Those hold no text of a program, and a fate is therefore fit for a viewer.
+//! The store drops a task soon after it ends, so the facts come from the event journals. Events
+//! contain no program output, so a task's fate can be shown to a viewer.
 
 use shoal_history::events::{Query, node_of};
 use shoal_model::messages::task_access::TASK_ID_LABEL;
@@ -14,17 +14,18 @@ use shoal_model::{NodeId, ServiceId, Task, TaskId, TaskState, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How far the clocks of two nodes are taken to differ.
+/// The assumed maximum clock skew between two nodes.
 const SKEW: Duration = Duration::from_secs(3);
-/// How much later a node notices a kill that its container has survived.
+/// How long a node may take to notice an out-of-memory kill that the container survived.
 const KILL_DELAY: Duration = Duration::from_secs(10);
-/// How much later an unhealthy task has ended, or a dead node is declared down.
+/// How long it may take for an unhealthy task to end, or for a dead node to be declared down.
 const OUTCOME_DELAY: Duration = Duration::from_secs(30);
-/// How long before a request its service may have lost its last task, or that task its node.
+/// How far back from a request to look for the service losing its last task, or that task losing
+/// its node.
 const OUTAGE_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
-/// How long before a request the release or the drain that cut it off may have begun.
+/// How far back from a request to look for the start of the release or drain that interrupted it.
 const RELEASE_MAX: Duration = Duration::from_secs(3_600);
-/// How long a task is taken to need from its start until it is ready.
+/// The assumed maximum time from a task's start until it is ready.
 const START_MAX: Duration = Duration::from_secs(60);
 /// The actions of the events that [`Fates::add_event`] reads.
 const ACTIONS: &str =
@@ -48,8 +49,8 @@ pub(super) enum Fate {
     Stopped,
 }
 
-/// The times at which something changed, each with its new value. An event that several managers
-/// tell is in it once.
+/// The times at which a value changed, each with the new value. An event that several managers
+/// report appears only once.
 type Timeline<T> = BTreeMap<Timestamp, T>;
 
 /// The past of some services' tasks, and of all nodes.
@@ -58,7 +59,8 @@ pub(super) struct Fates {
     /// By name.
     services: BTreeMap<String, ServicePast>,
     tasks: BTreeMap<TaskId, TaskPast>,
-    /// A node is believed only about its own tasks.
+    /// Out-of-memory kills, keyed by the reporting node and the task, because a node is trusted
+    /// only about its own tasks.
     kills: BTreeMap<(NodeId, TaskId), Timeline<Shortage>>,
     is_down: BTreeMap<NodeId, Timeline<bool>>,
     is_drained: BTreeMap<NodeId, Timeline<bool>>,
@@ -113,7 +115,7 @@ pub(super) struct Finding {
 }
 
 impl Fates {
-    /// It takes note only of the services of these records.
+    /// Creates an empty history that tracks only the services in these records.
     pub(super) fn new(records: &[FailedRequest]) -> Self {
         let services = records.iter().map(|it| (it.service.clone(), ServicePast::default()));
         Self { services: services.collect(), ..Self::default() }
@@ -131,7 +133,8 @@ impl Fates {
         }
     }
 
-    /// Takes an event from the journal of the node `teller`. `None` if it says nothing of use.
+    /// Adds an event from the journal of the node `teller`. Returns `None` if the event is not
+    /// relevant.
     pub(super) fn add_event(
         &mut self,
         event: &Event,
@@ -184,8 +187,9 @@ impl Fates {
         self.tasks.get(&id).map(|task| task.name.clone())
     }
 
-    /// Only a fate that can lead to what the proxy saw counts. A task that answers 500 and crashes
-    /// a second later has not failed that request by its crash.
+    /// Finds the task fate that explains a failed request. Only a fate that can cause what the
+    /// proxy observed counts. For example, if a task responds with 500 and crashes a second later,
+    /// the crash did not cause that failure.
     pub(super) fn explain(&self, record: &FailedRequest) -> Option<Finding> {
         let end = end_of(record);
         if record.cause == Cause::NoTask {
@@ -221,8 +225,8 @@ impl Fates {
         Some(self.tasks.entry(id).or_default())
     }
 
-    /// The task's trouble that is nearest to the end of the request. Of what came before the
-    /// request, only the last counts, and only if the task has not served since.
+    /// Returns the task's problem that is closest in time to the end of the request. Among problems
+    /// before the request, only the last counts, and only if the task has not served since.
     fn departure(&self, record: &FailedRequest, id: TaskId) -> Option<(Timestamp, Fate)> {
         let (task, end) = (self.tasks.get(&id)?, end_of(record));
         let begin = before(record.at, SKEW);
@@ -244,7 +248,8 @@ impl Fates {
         Some((at, self.with_motive(&record.service, task, at, fate)))
     }
 
-    /// Of the service's tasks that were out when the request ended, the one that went last.
+    /// Among the service's tasks that were not serving when the request ended, finds the task that
+    /// stopped serving last.
     fn last_loss(&self, record: &FailedRequest) -> Option<Finding> {
         let end = end_of(record);
         let loss = |&task_id: &TaskId| {
@@ -326,7 +331,7 @@ impl Fates {
     }
 }
 
-/// If the value was true at some time from `from` to `to`, when it became so.
+/// If the value was true at any time from `from` to `to`, returns when it became true.
 fn true_within(
     timeline: Option<&Timeline<bool>>,
     from: Timestamp,
@@ -338,8 +343,8 @@ fn true_within(
     changes.find(|(_, value)| **value).map(|(at, _)| *at)
 }
 
-/// What the event of a task says of its trouble. A task that `has_ended` already may be reported as
-/// failed later, which adds nothing.
+/// Returns the problem that a task event reports. If the task `has_ended` already, a later report
+/// that it failed adds no information.
 fn fate(event: &Event, has_ended: bool) -> Option<Fate> {
     let has = |key: &str| event.attributes.contains_key(key);
     let exit_code = event.attributes.get("exitCode").and_then(|code| code.parse().ok());

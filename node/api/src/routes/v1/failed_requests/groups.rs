@@ -13,7 +13,8 @@ use std::time::Duration;
 /// How much of a log is shown before a request and after it.
 const LOG_MARGIN: Duration = Duration::from_secs(5);
 
-/// More paths than this that have each failed once share the group of [`ANY_PATH`].
+/// If more than this many paths have each failed once, they are merged into the group of
+/// [`ANY_PATH`].
 const SINGLE_PATHS_MAX: usize = 10;
 const ANY_PATH: &str = "/**";
 
@@ -56,7 +57,8 @@ impl Report<'_> {
 
     fn request(&self, record: &FailedRequest, finding: Option<Finding>) -> wire::FailedRequest {
         let task_id = finding.map(|it| it.task_id).or(record.task_id);
-        // Without a task, the lines that matter are the last ones of the task that was lost.
+        // If the request failed because there was no task, the relevant log lines are the last
+        // lines of the lost task.
         let loss = finding.filter(|_| record.cause == Cause::NoTask).map(|it| it.at);
         let log = wire::LogSpan {
             since: rfc3339(before(loss.unwrap_or(record.at), LOG_MARGIN)),

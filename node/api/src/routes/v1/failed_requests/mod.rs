@@ -1,6 +1,6 @@
 //! The failed and very slow requests of all nodes, with their reasons.
 //!
-//! * `sight` decides whose requests and paths the caller gets.
+//! * `sight` decides which services' requests and paths the caller may see.
 //! * `fates` finds in the events what happened to the task of a request.
 //! * `reason` puts that into words, together with what the proxy saw.
 //! * `groups` writes the answer.
@@ -37,9 +37,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const EXAMPLES_DEFAULT: usize = 5;
-/// How long a node's events are waited for. Without them, a reason has only what the proxy saw.
+/// The timeout for a node's events. Without the events, a reason contains only what the proxy
+/// observed.
 const EVENTS_WAIT_MAX: Duration = Duration::from_secs(15);
-/// More events about tasks than a node's files can hold.
+/// The maximum number of task events that are read. This is more than a node's journal files can
+/// hold.
 const EVENTS_MAX: usize = 150_000;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -120,7 +122,7 @@ async fn services(api: &Api, query: &RequestsQuery) -> ApiResult<Vec<Service>> {
     Ok(services)
 }
 
-/// Each manager is asked, because one has no events of the time in which it was away.
+/// Every manager is queried, because a manager has no events for the time during which it was down.
 async fn read_fates(api: &Api, nodes: &[&Node], records: &[FailedRequest]) -> ApiResult<Fates> {
     let mut fates = Fates::new(records);
     let Some(query) = fates::query(records) else { return Ok(fates) };

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// A task that ends later than this after the request may have ended for another cause.
 const SAME_MOMENT: Duration = Duration::from_millis(250);
 
-/// What the proxy saw, or why that happened if the task's fate is known.
+/// Describes what the proxy observed, or its cause if the task's fate is known.
 pub(super) fn of(record: &FailedRequest, finding: Option<Finding>) -> String {
     let seen = seen(record);
     let Some(Finding { at, fate, .. }) = finding else { return seen.to_owned() };

@@ -1,7 +1,7 @@
-//! Whose requests a caller gets, and whose paths.
+//! Decides which services' requests and paths a caller may see.
 //!
-//! Rights follow the id of a service. Whoever takes over the name or the route of a removed service
-//! gets none of its records: those are left to admins.
+//! Access is tied to the service id. A user who takes over the name or the route of a removed
+//! service gets none of its records. Those are visible only to admins.
 
 use crate::error::{ApiError, ApiResult};
 use http::StatusCode;
@@ -19,12 +19,14 @@ pub(super) struct Sight {
 struct SeenService {
     name: String,
     shows_paths: bool,
-    /// The routes that keep no paths now. Those that they kept earlier are not shown either.
+    /// The routes that currently do not record paths. Paths that they recorded earlier are hidden
+    /// too.
     hiding_routes: BTreeSet<String>,
 }
 
 impl Sight {
-    /// `services` are those that the caller sees and asks for. With `is_all` it has named none.
+    /// `services` are the services that the caller has asked for and may see. `is_all` is true if
+    /// the caller specified no service.
     pub(super) fn new(access: &Access, services: &[Service], is_all: bool) -> Self {
         let seen = |service: &Service| {
             let hiding = service.spec.routes.iter().filter(|route| route.options.hides_paths);
@@ -41,8 +43,8 @@ impl Sight {
         }
     }
 
-    /// Keeps the question to the caller's services. A filter by path would confirm a guess, so it
-    /// searches only where the caller sees the paths anyway.
+    /// Restricts the query to the caller's services. A path filter could confirm a guess at a
+    /// hidden path, so such a query searches only the services whose paths the caller may see.
     pub(super) fn confine(&self, question: ReadFailedRequests) -> ApiResult<ReadFailedRequests> {
         let searched =
             self.services.iter().filter(|(_, it)| it.shows_paths || question.path.is_none());
@@ -55,12 +57,13 @@ impl Sight {
         Ok(ReadFailedRequests { services: (!self.has_removed).then_some(ids), ..question })
     }
 
-    /// The record without what the caller must not see. It comes before any grouping.
+    /// Removes from the record what the caller must not see. This must run before any grouping.
     pub(super) fn visible(&self, mut record: FailedRequest) -> FailedRequest {
         let mut shows_path = self.has_removed;
         if let Some(service) = self.services.get(&record.service_id) {
             shows_path = service.shows_paths && !service.hiding_routes.contains(&record.route);
-            // The name becomes part of a command, so it is not taken on a node's word.
+            // The service name becomes part of a command, so it is taken from the service object
+            // rather than trusted from the node.
             record.service.clone_from(&service.name);
         }
         record.path.take_if(|_| !shows_path);
