@@ -6,6 +6,7 @@
 use crate::observation::{
     Behavior, Contact, Mode, Observation, Phase, Process, Rollout, Service, StopCause,
 };
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// What is remembered about one process.
@@ -88,6 +89,9 @@ pub(crate) struct ServiceHistory {
     pub(crate) peak_capacity: u64,
     /// How many of those were stopped for a version that crashes, and have not recovered.
     pub(crate) tried_slots: u64,
+    /// The slots of a replica group that were in rotation when the wanted version was requested.
+    /// An update may replace all other members at once. `None` if the service is not a group.
+    pub(crate) ready_members: Option<BTreeSet<u64>>,
     /// The wanted version has served since it became the wanted one.
     pub(crate) has_version_served: bool,
     /// The wanted version could not be tried, because there was nowhere to run it.
@@ -226,6 +230,10 @@ impl History {
                 let number = previous.version.number;
                 service.untried_fallback = service.is_version_untried.then_some(number);
             }
+            service.ready_members = seen.service.is_group().then(|| {
+                let ready = seen.processes.iter().filter(|it| it.is_in_rotation);
+                ready.map(|it| it.slot).collect()
+            });
             service.has_version_served = false;
             service.is_version_untried =
                 service.untried_fallback == Some(seen.service.version.number);

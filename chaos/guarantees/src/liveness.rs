@@ -29,6 +29,12 @@ pub(crate) fn failover_restores_capacity(seen: &Observation, history: &History) 
         _ if service.starts_first() || !is_updating => 0,
         parallelism => parallelism,
     };
+    // A member that was not serving is replaced without waiting for its turn, so that a fix can
+    // always be deployed.
+    let out_of_turn = history.service.ready_members.as_ref().map_or(0, |ready| {
+        seen.slots_with(|it| !it.version.is_good() && !ready.contains(&it.slot))
+    });
+    let on_trial = on_trial.max(out_of_turn);
     let before = history.service.peak_capacity - history.service.tried_slots;
     let wanted = seen.attainable().min(before).saturating_sub(on_trial);
     let serving = seen.slots_with(|it| it.serves_good_version() && seen.is_connected(it));

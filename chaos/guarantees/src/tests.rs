@@ -229,6 +229,14 @@ fn a_lost_node_excuses_a_shortage_for_one_failover_time() {
 }
 
 #[test]
+fn an_update_may_try_its_version_in_all_members_that_were_not_serving() {
+    let group = "volume; replicas 3; serve 1.1@1; serve 2.1@2; serve 3.1@1";
+    let (lost, tried) = ("exit 1.1@1; exit 3.1@1", "start 1.9@1; start 3.9@1; wait 17; wait 6");
+    check(&format!("{group}; {lost}; update 9; {tried}"), &[]);
+    check(&format!("{group}; update 9; {lost}; {tried}"), &[G::FailoverRestoresCapacity]);
+}
+
+#[test]
 fn a_settled_service_runs_its_replicas_of_one_good_version() {
     check("serve 1.1@1; settled", &[]);
     check("start 1.1@1; settled", &[G::ReplicasConverge]);
