@@ -230,7 +230,8 @@ impl Fingerprint<'_> {
         let is_member = self.world.configuration.has_volume
             && self.world.store.replica_group(self.world.service()).is_some();
         if is_member && may_run && !status.ready {
-            self.add(began.map(|at| meta.updated_at <= at));
+            let requested = began.and(self.world.service().history.changed_at);
+            self.add(requested.map(|at| meta.updated_at <= at));
         }
         let has_restarted = status.restarts > 0 || !status.has_had_no_fault();
         if status.ready

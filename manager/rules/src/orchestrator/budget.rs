@@ -89,14 +89,16 @@ pub(super) fn is_broken(inputs: &Inputs<'_>, task: &Task) -> bool {
         || task.status.only_crashes()
 }
 
-/// Returns the start time of the latest update, drain or volume operation that needs the task to
-/// stop.
+/// Returns the time of the latest request that needs the task to stop: an update, a drain or a
+/// volume operation.
 fn asked_at(inputs: &Inputs<'_>, task: &Task) -> Timestamp {
     let Inputs { state, service, .. } = *inputs;
     let update = service.unfinished_update().filter(|_| !is_current(state, service, task));
     let drain = task.node_id.and_then(|id| state.node(id)?.drain());
     let moves = state.volumes_of(task).filter_map(|volume| volume.status.operation.as_ref());
-    (update.map(|it| it.started_at).into_iter())
+    // An update's start time is reset when it resumes, but a resumed update brings no new fix.
+    let changed_at = service.history.changed_at.unwrap_or(service.meta.created_at);
+    (update.map(|it| it.started_at.min(changed_at)).into_iter())
         .chain(drain.map(|it| it.began_at))
         .chain(moves.map(|it| it.started_at))
         .max()

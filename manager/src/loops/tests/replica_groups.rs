@@ -4,6 +4,7 @@ use super::replacements::play;
 use super::stacks;
 use super::world::World;
 use shoal_model::cluster::level::{FEATURE_LEVEL, V0_3};
+use shoal_model::service::UpdateStatus;
 use shoal_model::spec::replica_group::Membership;
 use shoal_model::stack::{Content, Item};
 use shoal_model::store::command::StoreAction;
@@ -202,6 +203,11 @@ fn a_member_that_loses_readiness_during_the_release_is_not_replaced() {
     let status = Box::new(TaskStatus { ready: false, message, ..task.status.clone() });
     world.apply(vec![StoreAction::SetTaskStatus { task_id: task.id, status }]);
     play(&mut world, &format!("starting {untouched}, wait 30, versions {untouched}.1 1"));
+
+    // Nor when the update resumes after a pause, which resets its start time.
+    let resumed = UpdateStatus::updating(world.wall());
+    world.change_service(untouched, |service| service.update_status = Some(resumed.clone()));
+    play(&mut world, &format!("wait 30, versions {untouched}.1 1"));
 }
 
 #[test]
