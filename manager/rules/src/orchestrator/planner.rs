@@ -204,10 +204,10 @@ impl<'a> Planner<'a, '_> {
         let outdated =
             Vec::from_iter(self.live.iter().copied().filter(|it| it.generation != u64::MAX));
         // Keep the oldest task. A later one comes from an interrupted update, and is not known to
-        // work either.
-        let Some(kept) = outdated.iter().find(|it| is_serving(it.task)).or(outdated.first()) else {
-            return;
-        };
+        // work either. A task that replaces a lost one counts with the age of its version.
+        let has_run = |it: &&Live<'_>| is_serving(it.task) || self.slot.is_restored(it.task);
+        let oldest = outdated.iter().filter(has_run).min_by_key(|it| it.generation);
+        let Some(kept) = oldest.or(outdated.first()) else { return };
         let serves = |task: &Task| {
             is_serving(task)
                 && !inputs.is_on_down_node(task)
@@ -369,8 +369,8 @@ impl<'a> Planner<'a, '_> {
     fn restore_version(&mut self) {
         if self.has_lost_task
             && !self.live.is_empty()
-            && self.live.iter().all(|it| it.generation == u64::MAX)
             && let Some(old) = self.slot.kept_version(self.inputs)
+            && self.live.iter().all(|it| it.generation > self.inputs.generation(old))
             && let Some(factory) = TaskFactory::of_version(self.inputs, old)
         {
             self.pass.actions.extend(factory.prepare(self.slot.key, self.not_before));

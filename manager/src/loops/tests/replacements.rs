@@ -61,6 +61,18 @@ fn a_lost_task_is_restored_beside_a_successor_that_never_gets_ready() {
 }
 
 #[test]
+fn a_lost_task_is_restored_although_a_second_update_overtakes_the_first() {
+    for steps in [["remove a", "release web delay=2"], ["release web delay=2", "remove a"]] {
+        let mut world = World::new();
+        play(&mut world, "node a, service web 1 start-first monitor=2, node b, pause a");
+        play(&mut world, "release web run=unready, = web.1@a web.1@b/2");
+        // Both happen before the orchestrator runs again.
+        steps.into_iter().for_each(|line| step(&mut world, line));
+        play(&mut world, "wait 5, versions web.1 1 3");
+    }
+}
+
+#[test]
 fn an_update_is_not_complete_before_its_version_has_served() {
     check_at_both_levels(
         "node a, service web 1 volume=data monitor=2, kill a, wait 4
